@@ -11,9 +11,11 @@ use crate::{compat, setup};
 const HELM_3: &str = "--helm3";
 /// The stage that begins with the previous release, and so needs a cluster of its own.
 const PREVIOUS: &str = "previous";
+/// Selects the stages under Argo CD, which need a cluster of their own too.
+const ARGO: &str = "argo";
 
-/// Builds everything and runs `pi-chart`. A full run also upgrades the previous release, and
-/// repeats the failed upgrades with Helm 3.
+/// Builds everything and runs `pi-chart`. A full run also runs the chart under Argo CD, upgrades
+/// the previous release, and repeats the failed upgrades with Helm 3.
 ///
 /// # Errors
 /// The build or a stage failed.
@@ -23,6 +25,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let pi_chart = step::optimised_program("pi-chart")?;
     run_stages(&pi_chart, args)?;
     if args.is_empty() {
+        run_stages(&pi_chart, &[ARGO.to_owned()])?;
         run_stages(&pi_chart, &[PREVIOUS.to_owned()])?;
         run_stages(&pi_chart, &[HELM_3, "trial", "abandoned", "atomic", "refused"].map(str::to_owned))?;
     }

@@ -6,9 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use pi_e2e::object_store::Key;
 use serde_json::{Value, json};
 
+use crate::restores::{self, RESTORE};
 use crate::site::Site;
-use crate::stages::{self, CHANGE, RESTORE, UID};
-use crate::{bucket, guide};
+use crate::stages::{self, CHANGE, UID};
+use crate::{bucket, gitops, guide};
 
 pub const SCHEDULE: &str = "Schedule backups";
 const FETCH: &str = "Fetch a backup from the bucket";
@@ -140,17 +141,23 @@ pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
 /// Deletes the namespace, and starts the region again on its volumes.
 pub async fn lose_the_namespace_but_not_the_volumes(site: &mut Site<'_>) -> Result<()> {
     turn_on(site).await?;
-    let volumes = site.output("kubectl get pvc -n pi -o jsonpath='{..volumeName}'").await?;
+    let claims = Vec::from_iter(site.nodes.iter().map(|id| format!("data-pi-node-{id}-0"))).join(" ");
+    let volumes = site.output(&format!("pi_kubectl get pvc {claims} -o jsonpath='{{..volumeName}}'")).await?;
     delete_namespace(site).await?;
 
-    create_namespace_again(site).await?;
     let listed = site.follow(RETAINED, 0).await?;
     ensure!(volumes.split(' ').all(|volume| listed.contains(volume)), "the list lacks one of {volumes}");
 
-    site.run(&format!("VOLUMES='{volumes}'\n{}", guide::commands(RETAINED, 1)?)).await.map(drop)
+    site.run(&format!("VOLUMES='{volumes}'\n{}", guide::commands(RETAINED, 1)?)).await?;
+    create_namespace_again(site).await?;
+    if site.argo.is_some() {
+        return gitops::install_again(site).await;
+    }
+    site.follow(RETAINED, 2).await.map(drop)
 }
 
-async fn create_secret(site: &Site<'_>, name: &str) -> Result<()> {
+/// Creates a secret of the tenant `acme`.
+pub async fn create_secret(site: &Site<'_>, name: &str) -> Result<()> {
     let login = "--docker-server=registry.example.com --docker-username=bob --docker-password-stdin";
     site.run(&format!("echo password | pi --config acme.yaml secret create {name} {login}")).await.map(drop)
 }
@@ -164,13 +171,15 @@ async fn await_scheduled_backup(site: &Site<'_>) -> Result<String> {
     site.bucket.files()?.pop().context("the bucket is empty")
 }
 
-async fn delete_namespace(site: &Site<'_>) -> Result<()> {
+/// Deletes the region's namespace, and waits until it is gone.
+pub async fn delete_namespace(site: &Site<'_>) -> Result<()> {
     site.follow("Uninstall", 3).await.map(drop)
 }
 
-async fn create_namespace_again(site: &Site<'_>) -> Result<()> {
-    site.follow(RESTORE, 4).await?;
-    site.run("kubectl label namespace pi pod-security.kubernetes.io/enforce=restricted").await.map(drop)
+/// Follows the guide to a new namespace with the upload key.
+pub async fn create_namespace_again(site: &Site<'_>) -> Result<()> {
+    site.follow(RESTORE, 8).await?;
+    site.restrict_namespace().await
 }
 
 /// Returns the name of the empty region's backup.
@@ -196,22 +205,14 @@ pub async fn fetch(site: &Site<'_>, example: &str) -> Result<()> {
 
 /// Follows the steps of a restore, which begins without the namespace.
 async fn restore(site: &mut Site<'_>) -> Result<()> {
-    site.follow(RESTORE, 0).await?;
     create_namespace_again(site).await?;
-
-    // The first command, Helm's, fails because the release is gone. The others must succeed.
-    site.run(&format!("! {}", guide::commands("Uninstall", 0)?)).await?;
-    site.follow("Uninstall", 1).await?;
-
-    let first = site.change_nodes(&site.nodes.clone(), 3);
-    site.save()?;
-    site.run(&stages::for_node(&guide::commands(RESTORE, 1)?, first)).await?;
-    site.run(&stages::for_node(&guide::commands(RESTORE, 2)?, first)).await?;
+    let held = restores::hold_a_new_node(site).await?;
+    restores::restore_onto(site, held).await?;
 
     tokio::time::sleep(OVER_A_MINUTE).await;
     let jobs = site.output(&format!("{JOBS} -o name")).await?;
     ensure!(jobs.is_empty(), "a run has started while a node was held: {jobs}");
-    site.follow(RESTORE, 3).await.map(drop)
+    restores::remove_hold(site).await
 }
 
 /// Spares the later stages a run in every minute.

@@ -8,13 +8,16 @@
 //! `PI_HELM_BIN` that of another Helm. `PI_RELEASED_BIN_DIR` and `PI_RELEASED_SOURCE` have the
 //! previous release.
 
+mod argo;
 mod backups;
 mod bucket;
 mod failures;
+mod gitops;
 mod guide;
 mod previous;
 mod pulls;
 mod regions;
+mod restores;
 mod site;
 mod stages;
 
@@ -26,7 +29,7 @@ use anyhow::{Context as _, Result, ensure};
 use pi_e2e::{KubeCluster, Sandbox};
 
 use self::site::{Release, Site};
-use self::stages::{INSTALLATIONS, STAGES};
+use self::stages::{ARGO_STAGES, INSTALLATIONS, STAGES};
 
 /// Keeps the cluster after the last stage or a failure.
 const KEEP: &str = "--keep";
@@ -52,14 +55,23 @@ fn main() -> ExitCode {
 
 fn run() -> Result<bool> {
     let (keep, chosen): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|argument| argument == KEEP);
+    let mut chosen = Vec::from_iter(chosen.iter().map(String::as_str));
+    let known = if chosen.contains(&ARGO_STAGES[0]) { &ARGO_STAGES[..] } else { &STAGES[..] };
     for name in &chosen {
-        ensure!(STAGES.contains(&name.as_str()), "unknown stage {name:?}. The stages: {}", STAGES.join(", "));
+        ensure!(
+            known.contains(name),
+            "unknown stage {name:?}. With Helm: {}. Under Argo CD: {}",
+            STAGES.join(", "),
+            ARGO_STAGES.join(", ")
+        );
     }
     let Some(sandbox) = Sandbox::current() else { return Ok(Sandbox::run_this_program()?.success()) };
 
+    if chosen.is_empty() || (chosen == ARGO_STAGES[..1] && keep.is_empty()) {
+        chosen = known.to_vec();
+    }
+
     // Every run begins with one installation.
-    let chosen =
-        if chosen.is_empty() { STAGES.to_vec() } else { chosen.iter().map(String::as_str).collect() };
     let (first, rest): (Vec<&str>, Vec<&str>) =
         chosen.into_iter().partition(|name| INSTALLATIONS.contains(name));
     let first = first.first().copied().unwrap_or(STAGES[0]);

@@ -12,8 +12,9 @@ use pi_e2e::object_store::ObjectStore;
 use pi_e2e::{History, KubeCluster, Load, US};
 use serde_json::{Value, json};
 
+use crate::argo::Argo;
 use crate::pulls::Pulls;
-use crate::{bucket, guide};
+use crate::{bucket, gitops, guide};
 
 /// How long a condition may take. Unoptimised programs share the machine with Kubernetes.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -45,6 +46,8 @@ impl Release {
 pub struct Site<'a> {
     pub cluster: &'a KubeCluster,
     pub bucket: ObjectStore,
+    /// Argo CD, if it runs the chart instead of Helm.
+    pub argo: Option<Argo>,
     release: Release,
     dir: tempfile::TempDir,
     pub nodes: Vec<u64>,
@@ -78,6 +81,7 @@ impl<'a> Site<'a> {
         let mut this = Self {
             cluster,
             bucket,
+            argo: None,
             release,
             dir,
             nodes,
@@ -124,6 +128,11 @@ impl<'a> Site<'a> {
     pub async fn create_namespace(&self, name: &str) -> Result<()> {
         let labels = [("pod-security.kubernetes.io/enforce", "restricted")];
         self.cluster.control_plane.create_namespace(name, &labels).await
+    }
+
+    /// Gives the PodSecurity level `restricted` to the region's namespace.
+    pub async fn restrict_namespace(&self) -> Result<()> {
+        self.run("kubectl label namespace pi pod-security.kubernetes.io/enforce=restricted").await.map(drop)
     }
 
     /// Saves the cluster file and the values.
@@ -203,10 +212,16 @@ impl<'a> Site<'a> {
 
     fn shell(&self, commands: &str) -> Result<Command> {
         let mut bash = Command::new("bash");
-        let script = format!("exec 2>&1\n{}{commands}", guide::definitions()?);
+        let script = format!("exec 2>&1\n{}{commands}", self.definitions()?);
         bash.args(["-e", "-o", "pipefail", "-c", &script]);
         bash.current_dir(self.dir.path()).env_clear().envs(self.environment()?).stdin(Stdio::null());
         Ok(bash)
+    }
+
+    /// The variables and functions of the operator's shell.
+    fn definitions(&self) -> Result<String> {
+        let of_gitops = if self.argo.is_some() { gitops::definitions()? } else { String::new() };
+        Ok(guide::definitions()? + &of_gitops)
     }
 
     fn environment(&self) -> Result<[(&str, String); 5]> {
@@ -314,7 +329,7 @@ impl<'a> Site<'a> {
     pub async fn hand_over(&self) -> Result<()> {
         let file = self.dir.path().join("env");
         let exports = self.environment()?.map(|(name, value)| format!("export {name}={value:?}\n"));
-        fs::write(&file, exports.concat() + &guide::definitions()? + "cd\n")?;
+        fs::write(&file, exports.concat() + &self.definitions()? + "cd\n")?;
         println!(
             "The cluster runs until you delete {file:?}. For a shell:\n  \
              nsenter --all --target $(pgrep --newest --exact pi-chart) bash --rcfile {file:?}"

@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
+use crate::restores::RESTORE;
 use crate::site::Site;
-use crate::{backups, failures, guide, previous, regions};
+use crate::{backups, failures, gitops, guide, previous, regions, restores};
 
-/// In the order of a full run. After the last one, Helm no longer knows the region.
-pub const STAGES: [&str; 22] = [
+/// In the order of a full run with Helm. After the last one, Helm no longer knows the region.
+pub const STAGES: [&str; 24] = [
     "install",
     "trial",
     "previous",
@@ -32,23 +33,44 @@ pub const STAGES: [&str; 22] = [
     "reinstall",
     "restore",
     "recover",
+    "rewind",
+    "cancel",
     "template",
 ];
 
+/// In the order of a full run under Argo CD.
+pub const ARGO_STAGES: [&str; 11] = [
+    "argo",
+    "restart",
+    "replace",
+    "policy",
+    "waiting",
+    "recover",
+    "rewind",
+    "cancel",
+    "revert",
+    "namespace",
+    "retained",
+];
+
 /// The stages that install the region. A run has only the first one that is chosen.
-pub const INSTALLATIONS: [&str; 3] = ["install", "trial", "previous"];
+pub const INSTALLATIONS: [&str; 4] = ["install", "trial", "previous", "argo"];
+
+/// The stages in which the region stops serving, so that the load runs only before them.
+const WITH_DOWNTIME: [&str; 9] =
+    ["bucket", "retained", "reinstall", "restore", "recover", "rewind", "cancel", "namespace", "template"];
 
 /// The heading of the ordinary upgrade.
 pub const CHANGE: &str = "Change the region";
-pub const RESTORE: &str = "Restore a region";
-const RECOVER: &str = "A majority is lost for good";
+const RENDERED: &str = "Without a Helm release";
 const PUBLIC: &str = "Use a public certificate";
-const ROLLED_OUT: &str = "is rolled out";
+/// The last line of a successful Job `pi-rollout`.
+pub const ROLLED_OUT: &str = "is rolled out";
 /// Where a pod has its unique id.
 pub const UID: &str = "/metadata/uid";
 const IMAGE: &str = "/spec/containers/0/image";
 /// Long enough for a Job that would wrongly restart another pod to do so.
-const OBSERVE_FOR: Duration = Duration::from_secs(20);
+pub const OBSERVE_FOR: Duration = Duration::from_secs(20);
 
 /// Runs a stage, and checks that no write of any stage so far is lost.
 pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
@@ -61,7 +83,7 @@ pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
     }
 
     let load = site.start_load().await?;
-    if let "bucket" | "retained" | "reinstall" | "restore" | "recover" | "template" = name {
+    if WITH_DOWNTIME.contains(&name) {
         site.stop_load(load).await?;
         with_downtime(name, site).await?;
     } else {
@@ -89,6 +111,11 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
         "issuers" => trust_issuers(site).await,
         "renew" => renew_certificates(site).await,
         "seal" => rotate_the_seal_key(site).await,
+        "restart" => gitops::restart_the_nodes(site).await,
+        "replace" => gitops::replace_a_node(site).await,
+        "policy" => gitops::keep_the_policy(site).await,
+        "waiting" => gitops::end_a_waiting_sync(site).await,
+        "revert" => gitops::revert_to_a_held_commit(site).await,
         _ => bail!("unknown stage"),
     }
 }
@@ -98,18 +125,26 @@ async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
         "bucket" => backups::lose_the_namespace_and_restore(site).await,
         "retained" => backups::lose_the_namespace_but_not_the_volumes(site).await,
         "reinstall" => uninstall_and_reinstall(site).await,
-        "restore" => lose_everything_and_restore(site).await,
-        "recover" => recover_from_one_volume(site).await,
+        "restore" => restores::lose_everything_and_restore(site).await,
+        "recover" => restores::recover_from_one_volume(site).await,
+        "rewind" => restores::replace_wrong_data(site).await,
+        "cancel" => restores::abandon_a_restore(site).await,
+        "namespace" => gitops::lose_the_namespace_and_restore(site).await,
         "template" => apply_the_rendered_chart(site).await,
         _ => bail!("unknown stage"),
     }
 }
 
 async fn install(name: &str, site: &mut Site<'_>) -> Result<()> {
-    site.create_namespace("pi").await?;
     let is_trial = name == "trial";
     site.values["node"]["ownMachine"] = is_trial.into();
-    site.follow("Install", 1).await?;
+    if name == "argo" {
+        gitops::install(site).await?;
+    } else {
+        site.create_namespace("pi").await?;
+        site.follow("Install", 1).await?;
+    }
+
     if is_trial {
         let running =
             "kubectl get pods -n pi -l app=pi-region --field-selector status.phase=Running -o name | wc -l";
@@ -323,59 +358,9 @@ async fn uninstall_and_reinstall(site: &Site<'_>) -> Result<()> {
     site.await_rollout(ROLLED_OUT).await.map(drop)
 }
 
-async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
-    site.follow("Take a backup", 0).await?;
-    uninstall(site).await?;
-    site.run("kubectl delete pvc -n pi --all").await?;
-
-    // The nodes are new enough to be formatted again, but nothing forms the region.
-    follow_without_waiting(site, "Uninstall", 2).await?;
-    site.await_rollout("restore a backup").await?;
-    let refusal = site.run("! pi cluster form -f cluster.toml").await?;
-    ensure!(refusal.contains("backups.md"), "the refusal does not name the guide to a restore");
-
-    site.follow(RESTORE, 0).await?;
-    let first = site.change_nodes(&site.nodes.clone(), 3);
-    let restore = for_node(&guide::commands(RESTORE, 2)?, first);
-    start_again(site, first, &restore).await?;
-    check_repetition_is_refused(site, &restore, "it holds a node's data").await
-}
-
-async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
-    let (survivor, lost) = (site.nodes[0], site.nodes[1..].to_vec());
-    site.change_nodes(&lost, 2);
-    let recover = for_node(&guide::commands(RECOVER, 0)?, survivor);
-    start_again(site, survivor, &recover).await?;
-    check_repetition_is_refused(site, &recover, "is locked").await
-}
-
-/// Follows the four steps of a restore with the node `id` held. `commands` are the third step.
-async fn start_again(site: &Site<'_>, id: u64, commands: &str) -> Result<()> {
-    uninstall(site).await?;
-    site.follow("Uninstall", 1).await?;
-    site.run(&for_node(&guide::commands(RESTORE, 1)?, id)).await?;
-    site.run(commands).await?;
-    site.follow(RESTORE, 3).await?;
-    site.await_rollout(ROLLED_OUT).await.map(drop)
-}
-
-/// Puts the node `id` in place of the guide's variable.
-pub fn for_node(commands: &str, id: u64) -> String {
-    commands.replace("$NODE", &id.to_string())
-}
-
-/// Runs each command again, after its procedure has finished.
-async fn check_repetition_is_refused(site: &Site<'_>, commands: &str, cause: &str) -> Result<()> {
-    for command in commands.lines() {
-        let output = site.run(&format!("! {}", command.trim_end_matches(" &&"))).await?;
-        ensure!(output.contains(cause), "the refusal lacks {cause:?}");
-    }
-    Ok(())
-}
-
 async fn apply_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
     uninstall(site).await?;
-    site.follow("GitOps", 0).await?;
+    site.follow(RENDERED, 0).await?;
     site.await_rollout(ROLLED_OUT).await?;
 
     let load = site.start_load().await?;
@@ -384,21 +369,39 @@ async fn apply_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
     site.save()?;
     site.run("pi-region generate cluster.toml; kubectl apply --server-side -f us-central1/secrets.yaml")
         .await?;
-    site.follow("GitOps", 0).await?;
+    site.follow(RENDERED, 0).await?;
     site.await_rollout(ROLLED_OUT).await?;
 
     let images = site.pods(IMAGE).await?;
     ensure!(images.len() == 3 && images.values().all(|it| *it == *image), "expected {image}: {images:?}");
 
     site.values["backup"] = json!({"enabled": false});
-    site.follow("GitOps", 0).await?;
+    site.follow(RENDERED, 0).await?;
     let left = site.output("kubectl get cronjobs,serviceaccounts -n pi -o name").await?;
     ensure!(!left.contains("pi-backup"), "backups are off, but kubectl has not pruned all of {left}");
     site.await_rollout(ROLLED_OUT).await?;
-    site.stop_load(load).await
+    site.stop_load(load).await?;
+    restore_with_the_rendered_chart(site).await
 }
 
-async fn uninstall(site: &Site<'_>) -> Result<()> {
+/// Without a hook, only kubectl's pruning stops the old nodes.
+async fn restore_with_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
+    site.follow("Take a backup", 0).await?;
+    let old = site.nodes.clone();
+    let held = site.change_nodes(&old, 3);
+    site.values["hold"] = json!([held]);
+    site.follow(RESTORE, 1).await?;
+    site.follow(RENDERED, 0).await?;
+    restores::await_held_pod(site, held, &old).await?;
+    restores::restore_onto(site, held).await?;
+
+    site.values["hold"] = json!([]);
+    site.follow(RENDERED, 0).await?;
+    site.await_rollout(ROLLED_OUT).await.map(drop)
+}
+
+/// Follows the guide, and checks that no node is left.
+pub async fn uninstall(site: &Site<'_>) -> Result<()> {
     site.follow("Uninstall", 0).await?;
     let pods = site.pods(UID).await?;
     ensure!(pods.is_empty(), "nodes run after the release is uninstalled: {pods:?}");
@@ -406,7 +409,7 @@ async fn uninstall(site: &Site<'_>) -> Result<()> {
 }
 
 /// Runs a block of the guides with a `roll_out` that does not wait for pods and Jobs.
-async fn follow_without_waiting(site: &Site<'_>, heading: &str, index: usize) -> Result<()> {
+pub async fn follow_without_waiting(site: &Site<'_>, heading: &str, index: usize) -> Result<()> {
     site.save()?;
     let definitions = guide::definitions()?.replace(" --wait --wait-for-jobs", "");
     site.run(&(definitions + &guide::commands(heading, index)?)).await.map(drop)
