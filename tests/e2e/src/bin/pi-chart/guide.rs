@@ -6,11 +6,12 @@
 use anyhow::{Context as _, Result};
 use pi_test_report::markdown;
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     include_str!("../../../../../docs/operating/regions.md"),
     include_str!("../../../../../docs/operating/kubernetes.md"),
     include_str!("../../../../../docs/operating/kubernetes-backups.md"),
-    include_str!("../../../../../docs/operating/kubernetes-keys.md"),
+    include_str!("../../../../../docs/operating/keys-and-certificates.md"),
+    include_str!("../../../../../docs/operating/sealing.md"),
 ];
 
 /// The heading of the section that adds a second region.

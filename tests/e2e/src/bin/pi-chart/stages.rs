@@ -64,6 +64,7 @@ const WITH_DOWNTIME: [&str; 9] =
 pub const CHANGE: &str = "Change the region";
 const RENDERED: &str = "Without a Helm release";
 const PUBLIC: &str = "Use a public certificate";
+const ROTATE: &str = "Rotate the key";
 /// The last line of a successful Job `pi-rollout`.
 pub const ROLLED_OUT: &str = "is rolled out";
 /// Where a pod has its unique id.
@@ -200,7 +201,7 @@ async fn upgrade_with_a_public_certificate(site: &mut Site<'_>) -> Result<()> {
     let image = site.use_new_image()?.into();
     change_gateways(site).await?;
     check_rolled(site, &image).await?;
-    site.follow(PUBLIC, 1).await?;
+    site.follow(PUBLIC, 2).await?;
 
     // The writers of earlier stages trust only the cluster's CA.
     site.sections = sections;
@@ -340,10 +341,11 @@ async fn renew_certificates(site: &Site<'_>) -> Result<()> {
 }
 
 async fn rotate_the_seal_key(site: &Site<'_>) -> Result<()> {
-    for step in ["add", "activate", "retire"] {
-        site.run(&format!("pi-region rotate seal-key {step} cluster.toml -r $REGION")).await?;
-        site.follow(CHANGE, 0).await?;
-    }
+    // The guide's blocks are for machines. It tells Helm's users to make these two changes.
+    let steps = guide::commands(ROTATE, 0)? + &guide::commands(ROTATE, 1)?;
+    let steps = steps.replace("pi cluster deploy -f cluster.toml", "roll_out");
+    site.save()?;
+    site.run(&steps.replace("cluster.toml", "cluster.toml -r $REGION")).await?;
 
     check_rollback_is_refused(site, "would bring back the retired seal key").await?;
 

@@ -2,8 +2,24 @@
 
 use std::fs;
 
+use pi_e2e::files::read;
 use pi_e2e::helm::{EU_GATEWAY, US_GATEWAY};
 use pi_e2e::{EU, Releases, US, assert_has, in_sandbox};
+use pi_test_report::markdown;
+
+/// The shell blocks of a section of the guide that machines and Helm share.
+fn blocks_of(heading: &str) -> Vec<String> {
+    let guide = read("docs/operating/keys-and-certificates.md");
+    markdown::texts_of(markdown::section(&guide, heading), "sh skip")
+}
+
+/// The guide's three commands that replace the CA. Each lacks the `pi cluster deploy` after it, in
+/// whose place Helm's users roll out every region.
+fn steps_that_replace_the_ca() -> [String; 3] {
+    let blocks = blocks_of("Replacing the CA");
+    [0, 1, 2]
+        .map(|step| blocks[step].strip_suffix("\npi cluster deploy -f cluster.toml\n").unwrap().to_owned())
+}
 
 #[tokio::test]
 async fn a_namespace_has_no_key_of_another_region() {
@@ -42,24 +58,24 @@ async fn the_rotation_of_the_ca_is_not_finished_while_a_region_trusts_the_old_on
     in_sandbox(async |sandbox| {
         let mut cluster = Releases::formed(sandbox, &[1], &[1]).await;
         cluster.store(US_GATEWAY, "--all-regions", "first-password").await;
-        let rotate = |step: &str| format!("pi-region rotate ca {step} cluster.toml");
+        let [add, activate, retire] = steps_that_replace_the_ca();
 
-        cluster.ok(&rotate("add")).await;
+        cluster.ok(&add).await;
         cluster.roll_out(US).await;
-        assert_has(&cluster.fails(&rotate("activate --wait 1s")).await, &["does not trust the new CA"]);
+        assert_has(&cluster.fails(&format!("{activate} --wait 1s")).await, &["does not trust the new CA"]);
         cluster.roll_out(EU).await;
 
-        cluster.ok(&rotate("activate")).await;
+        cluster.ok(&activate).await;
         cluster.roll_out(US).await;
         cluster.roll_out(EU).await;
-        assert_has(&cluster.ok(&rotate("retire")).await, &["Then repeat `pi-region rotate ca retire"]);
+        assert_has(&cluster.ok(&retire).await, &["Then repeat `pi-region rotate ca retire"]);
 
         for region in [EU, US] {
-            let unfinished = cluster.fails(&rotate("retire --wait 5s")).await;
+            let unfinished = cluster.fails(&format!("{retire} --wait 5s")).await;
             assert_has(&unfinished, &["the rotation is not finished", "trusts an old CA"]);
             cluster.roll_out(region).await;
         }
-        assert_eq!(cluster.run(&rotate("retire")).await.succeeded(), "No server trusts an old CA.\n");
+        assert_eq!(cluster.run(&retire).await.succeeded(), "No server trusts an old CA.\n");
 
         // A restarted gateway has only new connections.
         cluster.stop_gateway(US);
@@ -79,11 +95,10 @@ async fn one_region_presents_a_public_certificate_whose_key_the_other_does_not_g
             "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90'
              $new -subj /CN=public -keyout public-ca.key -out public-ca.crt
              $new -subj /CN=eu -CA public-ca.crt -CAkey public-ca.key -keyout keys/eu.key -out eu.crt \
-                 -addext subjectAltName=DNS:{EU_GATEWAY} -addext basicConstraints=CA:FALSE
-             cat keys/ca/ca.crt public-ca.crt >trusted.crt
-             pi config set-cluster pi --certificate-authority trusted.crt"
+                 -addext subjectAltName=DNS:{EU_GATEWAY} -addext basicConstraints=CA:FALSE"
         );
         cluster.ok(&issue).await;
+        cluster.ok(&blocks_of("Use a public certificate")[0]).await;
         let settings = "settings.tls = { user_certificate = 'eu.crt', user_key = 'keys/eu.key' }";
         cluster.edit("region = 'eu-west1'", &format!("region = 'eu-west1', {settings}"));
         let before = cluster.secrets(US);
