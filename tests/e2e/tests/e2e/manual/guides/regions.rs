@@ -80,6 +80,13 @@ impl Site {
     async fn add(&mut self) {
         self.deploy(&[(US, 1), (EU, 2)]).await;
         self.follow("Add");
+
+        // The last step links to the guide for machines that pull.
+        let pulling = read("docs/pulling.md");
+        let (_, lists) = pulling.split_once("### List the regions and gateways").unwrap();
+        for block in markdown::blocks(lists) {
+            self.puller.must_run(block.text);
+        }
         self.puller.must_run(&format!("PI_REGION={EU} {PULL}"));
         assert_has(&self.login_of_leaked_key(EU), &["old-password"]);
     }
