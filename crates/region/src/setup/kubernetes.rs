@@ -1,6 +1,6 @@
 //! What `generate` writes for each region in Kubernetes: `secrets.yaml` for kubectl, and
-//! `values.yaml` for the chart `deploy/helm/pi-secrets`. This file chooses the Secrets. `secret` and
-//! `values` write the YAML, and `defaults` has the settings that servers need in pods.
+//! `values.yaml` for the chart `deploy/helm/pi-secrets`. This file chooses the Secrets. `secret`
+//! and `values` write the YAML, and `defaults` has the settings that servers need in pods.
 //!
 //! - **Invariant:** the values contain no key. Helm stores them in every release, and users in Git.
 //! - **Invariant:** a region's Secrets have no key of another region's nodes, gateways or Jobs.

@@ -37,7 +37,7 @@ impl Secret {
         Self { node: Some(id), ..Self::new(&Kubernetes::node_name(id), files) }
     }
 
-    /// The Secret with the seal keys. It is named by its hash, so other keys can never overwrite it.
+    /// The Secret with the seal keys. It is named by its hash, so other keys cannot overwrite it.
     pub(super) fn of_seal_keys(keys: &str) -> Self {
         let name = format!("pi-seal-{}", &blake3::hash(keys.as_bytes()).to_hex()[..16]);
         Self { is_immutable: true, ..Self::new(&name, [(SEAL_FILE, keys)]) }
