@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
+use pi_dev::bin_dir;
 use pi_e2e::command::{execute, path_with_programs};
 use pi_e2e::files::{files_below, read, root};
 use pi_e2e::gitea::{Gitea, PASSWORD, Team};
@@ -15,15 +16,19 @@ use pi_test_support::preload;
 use tempfile::TempDir;
 
 const GUIDE: &str = "docs/rotating-on-a-schedule.md";
+/// The registry in the guide's examples.
+const HOST: &str = "gitea.example.com";
 /// The name of a token that the script must leave alone.
 const UNRELATED: &str = "unrelated";
 
 /// Bash reads this before the script. It appends each call of these programs to `~/calls`. The
-/// commands in `FAULT` run in place of the call with the number `FAULT_AT`, which they get as `$@`.
+/// commands in `FAULT` run in place of the call with the number `FAULT_AT`, and of each call that
+/// starts with `FAULT_CALL`. They get the call as `$@`.
 const INTERCEPT: &str = r#"
 intercept() {
     echo "${*//$'\n'/ }" >>~/calls
-    if [[ $1 != jq && $(grep -vc ^jq ~/calls) == "$FAULT_AT" ]]; then eval "$FAULT"; else command "$@"; fi
+    if [[ $* == "${FAULT_CALL:-none}"* || $1 != jq && $(grep -vc ^jq ~/calls) == "${FAULT_AT:-}" ]]
+    then eval "$FAULT"; else command "$@"; fi
 }
 for program in curl jq mv pi rm sleep; do eval "$program() { intercept $program \"\$@\"; }"; done"#;
 
@@ -72,6 +77,7 @@ impl Job {
             .replace("gitea.example.com/team/app:v1", &self.team.image)
             .replace("gitea.example.com", self.gitea.address())
             .replace("/usr/share/doc/pi-secrets", root().to_str().unwrap())
+            .replace("/usr/local/bin", bin_dir().unwrap().to_str().unwrap())
     }
 
     /// Commands with the guide's names. Outside the job, `pi` is an operator and the tenant's
@@ -95,6 +101,31 @@ impl Job {
             .succeeded();
     }
 
+    /// Creates the token `name`, and returns the command that stores it as after a leak.
+    fn replacement_by_hand(&self, name: &str, scope: &str) -> String {
+        let token = self.gitea.create_token(&self.team.user, name, scope);
+        format!(
+            "echo {token} | pi secret rotate regcred --docker-server=gitea.example.com --docker-password-stdin"
+        )
+    }
+
+    /// Asserts that a run with the argument `name` fails, and changes no token and no secret.
+    #[track_caller]
+    fn assert_refuses(&self, name: &str, causes: &[&str]) {
+        let everything = || {
+            let secrets = self.shell("pi secret get -A --all-regions --reveal -o json").json();
+            (
+                secrets,
+                self.gitea.token_names(&self.team.user),
+                self.state("current-name"),
+                self.state("new-name"),
+            )
+        };
+        let before = everything();
+        assert_has(&self.shell(&format!("sh ~/rotation/run {name}")).exits(Exit::Error).err, causes);
+        assert_eq!(everything(), before);
+    }
+
     fn stored_token(&self, place: &str) -> String {
         let payload = self.shell(&format!("pi secret get {place} --reveal")).json();
         payload["auths"][self.gitea.address()]["password"].as_str().unwrap().to_owned()
@@ -110,15 +141,23 @@ impl Job {
         self.run_with_fault(0, "")
     }
 
-    /// Runs the job with `fault` in place of the call `number`, which counts from 1. Checks that no
-    /// token appears in the output or in a command line.
+    /// Runs the job with `fault` in place of the call `number`, which counts from 1.
     fn run_with_fault(&self, number: usize, fault: &str) -> CommandOutput {
+        self.run_intercepted(("FAULT_AT", &number.to_string()), fault)
+    }
+
+    /// Runs the job with `fault` in place of each call that starts with `start`.
+    fn run_replacing(&self, start: &str, fault: &str) -> CommandOutput {
+        self.run_intercepted(("FAULT_CALL", start), fault)
+    }
+
+    /// Also checks that no token appears in the output or in a command line.
+    fn run_intercepted(&self, (variable, value): (&str, &str), fault: &str) -> CommandOutput {
         let calls = self.home.path().join("calls");
         fs::write(&calls, "").unwrap();
         let mut command = self.command("exec sh ~/rotation/run");
         command.env("BASH_ENV", self.home.path().join("intercept"));
-        let ran =
-            execute(command.env("FAULT_AT", number.to_string()).env("FAULT", self.with_real_names(fault)));
+        let ran = execute(command.env(variable, value).env("FAULT", self.with_real_names(fault)));
 
         // Gitea's tokens have 40 hexadecimal digits.
         let visible = format!("{ran:?}{}", fs::read_to_string(calls).unwrap());
@@ -130,11 +169,6 @@ impl Job {
     fn calls(&self) -> Vec<String> {
         let calls = fs::read_to_string(self.home.path().join("calls")).unwrap();
         calls.lines().filter(|call| !call.starts_with("jq")).map(str::to_owned).collect()
-    }
-
-    /// The number of the last run's first call that starts with `start`.
-    fn number_of(&self, start: &str) -> usize {
-        1 + self.calls().iter().position(|call| call.starts_with(start)).unwrap()
     }
 
     #[track_caller]
@@ -165,8 +199,9 @@ fn block_with(text: &str) -> String {
     markdown::texts_of(&read(GUIDE), "sh skip").into_iter().find(|block| block.contains(text)).unwrap()
 }
 
-fn filled(block: &str, name: &str, namespace: &str, region: &str) -> String {
-    block.replace("NAMESPACE", namespace).replace("NAME", name).replace("REGION", region)
+/// A repair of the guide, for the login with the address `registry` in a secret of `ci` in [`EU`].
+fn filled(block: &str, name: &str, registry: &str) -> String {
+    block.replace("NAMESPACE", "ci").replace("NAME", name).replace("REGION", EU).replace("REGISTRY", registry)
 }
 
 /// Each call of `curl` and `pi` fails once, and the script is killed after each change.
@@ -220,14 +255,14 @@ async fn the_job_revokes_no_token_that_a_secret_has() {
     job.store(&format!("renamed -n ci -r {EU}"), "other", &old);
     job.run().reports("--fail-if-left: nothing was changed").exits(Exit::Differs);
     assert_eq!(job.stored_token("regcred"), old);
-    job.shell(&filled(&update, "renamed", "ci", EU)).succeeded();
+    job.shell(&filled(&update, "renamed", HOST)).succeeded();
     job.run().succeeded();
     job.run().succeeded();
     assert_eq!(job.stored_token(&format!("renamed -n ci -r {EU}")), job.stored_token("regcred"));
 
     // During the wait, a rollback brings the old token back, and a second run starts.
-    let meanwhile = format!("command pi secret rollback copy -n ci -r {EU}; ! FAULT_AT=0 sh ~/rotation/run");
-    let refused = job.run_with_fault(job.number_of("sleep"), &meanwhile);
+    let meanwhile = format!("command pi secret rollback copy -n ci -r {EU}; ! FAULT_CALL= sh ~/rotation/run");
+    let refused = job.run_replacing("sleep", &meanwhile);
     assert_has(
         &refused.exits(Exit::Error).err,
         &["another run is using", "not revoked", "eu-west1: ci/copy"],
@@ -236,23 +271,15 @@ async fn the_job_revokes_no_token_that_a_secret_has() {
 
     // `pi secret rotate` no longer knows the old token.
     job.run().reports("eu-west1: ci/copy").exits(Exit::Error);
-    job.shell(&filled(&update, "copy", "ci", EU)).succeeded();
+    job.shell(&filled(&update, "copy", HOST)).succeeded();
     job.run().succeeded();
     job.assert_finished();
 
     // A later rollback brings back a revoked token, and the guide's command repairs the secret.
     job.shell(&format!("pi secret rollback copy -n ci -r {EU}")).succeeded();
     job.shell(&format!("pi secret verify copy -n ci -r {EU}")).reports("401").exits(Exit::Error);
-    let repair = filled(&block_with("secret rotate NAME"), "copy", "ci", EU);
+    let repair = filled(&block_with("secret rotate NAME"), "copy", HOST);
     job.shell(&format!("PI_CONFIG=credential.yaml\n{repair}")).succeeded();
-    job.assert_finished();
-
-    // The job takes over a token that was stored by hand, and revokes it.
-    let by_hand = job.gitea.create_token(&job.team.user, "manual", "read:package");
-    let rotate = "pi secret rotate regcred --docker-server=gitea.example.com --docker-password-stdin";
-    job.shell(&format!("echo {by_hand} | {rotate}")).succeeded();
-    job.gitea.revoke_token(&job.team.user, &job.state("current-name").unwrap());
-    job.shell(&block_with("run manual")).succeeded();
     job.assert_finished();
 
     // Only the regions with the secret's login are tested. Without a test, no token is revoked.
@@ -261,7 +288,7 @@ async fn the_job_revokes_no_token_that_a_secret_has() {
     let elsewhere = "--docker-server=127.0.0.1:1 --docker-username=u --docker-password=p";
     job.shell(&format!("pi secret create regcred -r {EU} {elsewhere}")).succeeded();
     job.run().succeeded();
-    job.run_with_fault(job.number_of("sleep"), "command pi secret delete regcred -r us-central1")
+    job.run_replacing("sleep", "command pi secret delete regcred -r us-central1")
         .reports("has been deleted")
         .exits(Exit::Error);
     assert_eq!(job.gitea.token_names(&job.team.user).len(), 3);
@@ -284,4 +311,173 @@ async fn the_first_run_needs_the_name_of_the_secrets_token_and_a_private_directo
 
     assert_eq!(job.gitea.token_names(&job.team.user), ["pulls", UNRELATED]);
     assert_eq!(job.state("current-name"), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_run_refuses_a_token_of_another_namespace_or_for_pushes() {
+    let Some(job) = Job::set_up("gitea-refusals").await else { return };
+    job.store("regcred -n other", "bot", &job.gitea.create_token(&job.team.user, "other", "read:package"));
+    job.assert_refuses("other", &["in the namespace default does not have the token"]);
+
+    // Without `PI_NAMESPACE`, `pi` chooses the namespace.
+    job.shell("sed -i 's/PI_NAMESPACE=default//' ~/rotation/run").succeeded();
+    job.assert_refuses("other", &["in the namespace default does not have the token"]);
+
+    job.shell(&job.replacement_by_hand("pushes", "write:package")).succeeded();
+    job.assert_refuses("pushes", &["write:package", "First store a token for pulls"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_that_was_stored_by_hand_stops_the_job_until_it_gets_the_name() {
+    let Some(job) = Job::set_up("gitea-by-hand").await else { return };
+    let stop = ["has a working token in", "sh ~/rotation/run NAME"];
+    job.shell(&block_with("run pulls")).succeeded();
+
+    // The replacement comes during a rotation, so the job has two tokens. It begins in one region.
+    let replace = job.replacement_by_hand("manual", "read:package");
+    let in_one_region = format!("{} -r {EU}", replace.replace("| pi", "| command pi"));
+    job.run_replacing("sleep", &in_one_region).reports(stop[0]).exits(Exit::Error);
+    assert_eq!(job.gitea.token_names(&job.team.user).len(), 4);
+    job.assert_refuses("", &stop);
+    job.assert_refuses("manual", &["but not in us-central1", "-n default -r us-central1"]);
+
+    job.shell(&replace).succeeded();
+    job.gitea.revoke_token(&job.team.user, &job.state("current-name").unwrap());
+    job.assert_refuses("", &stop);
+    job.assert_refuses(UNRELATED, &["does not have the token that you named"]);
+
+    // A test that does not reach the registry does not count as a rejection.
+    let unreachable = job.run_replacing("pi secret create", r#"env -u SSL_CERT_FILE "$@""#);
+    unreachable.reports("does not show whether it is revoked").exits(Exit::Error);
+
+    // A run that is killed within the adoption forgets no token.
+    let killed =
+        format!("export BASH_ENV=~/intercept FAULT_CALL='rm -f state/new-name' FAULT='{KILL_AFTERWARDS}'");
+    assert_ne!(job.shell(&format!("{killed}; exec sh ~/rotation/run manual")).code, Exit::Success);
+    assert_eq!(job.state("new-name"), None);
+
+    // The job's earlier token stays valid as long as a secret has it.
+    job.shell(&format!("pi secret rollback copy -n ci -r {EU}")).succeeded();
+    job.shell(&block_with("run manual")).reports("eu-west1: ci/copy").exits(Exit::Error);
+    job.assert_pulls_work();
+    job.shell(&filled(&block_with("secret update NAME"), "copy", HOST)).succeeded();
+
+    // The secret now has the job's token, so the name is ignored.
+    job.shell(&format!("sh ~/rotation/run {UNRELATED}")).succeeded();
+    job.assert_finished();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_job_replaces_a_revoked_token_and_reports_only_revocations_that_happened() {
+    let Some(job) = Job::set_up("gitea-revoked").await else { return };
+    let log = job.shell(&block_with("run pulls")).exits(Exit::Success).err.clone();
+    assert_has(log.split_once("revoking the token pulls").unwrap().1, &["rollback", "no longer apply"]);
+
+    // A proxy answers the revocation in Gitea's place.
+    let proxy = r#"[[ $* == *DELETE* ]] || command "$@""#;
+    job.run_replacing("curl", proxy).reports("still lists the token").exits(Exit::Error);
+
+    // The secrets have the new token of that unfinished rotation, and a person revokes it.
+    job.gitea.revoke_token(&job.team.user, &job.state("new-name").unwrap());
+    job.run().succeeded();
+    job.assert_finished();
+
+    // A rollback brings back a revoked token, whose name the job has forgotten.
+    for region in ["us-central1", EU] {
+        job.shell(&format!(
+            "pi secret rollback regcred -r {region}; pi secret rollback copy -n ci -r {region}"
+        ))
+        .succeeded();
+    }
+    job.run().succeeded();
+    job.assert_finished();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn under_cron_a_success_prints_nothing_and_a_refusal_prints_its_causes() {
+    let Some(job) = Job::set_up("gitea-cron").await else { return };
+    job.shell(&block_with("run pulls")).succeeded();
+    let line = markdown::texts_of(&read(GUIDE), "text").into_iter().find(|it| it.contains("* * 1")).unwrap();
+    let cron = || execute(job.command(line.splitn(6, ' ').last().unwrap()).env("PATH", "/usr/bin:/bin"));
+
+    let before = job.state("current-name");
+    let ran = cron();
+    assert_eq!((ran.code, ran.out.as_str(), ran.err.as_str()), (Exit::Success, "", ""));
+    assert_ne!(job.state("current-name"), before);
+
+    for netrc in ["gitea.example.com login bot password PASSWORD", "127.0.0.1 login bot password two words"] {
+        job.shell(&format!("echo machine {} >~/rotation/netrc", netrc.replace("PASSWORD", PASSWORD)))
+            .succeeded();
+        let causes = ["netrc", "a port", "double quotes", "two-factor", "must change its password"];
+        assert_has(&cron().exits(Exit::Error).out, &causes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_repairs_work_for_a_login_with_a_path_or_a_scheme() {
+    let Some(job) = Job::set_up("gitea-addresses").await else { return };
+    let (path, token) = ("gitea.example.com/elsewhere", job.stored_token("regcred"));
+    let login =
+        |server, user| format!("--docker-server={server} --docker-username={user} --docker-password={token}");
+    job.shell(&format!(
+        "pi secret update regcred --all-regions {}",
+        login("https://gitea.example.com", "bot")
+    ))
+    .succeeded();
+    job.shell(&format!("pi secret create narrow -n ci -r {EU} {}", login(path, "other"))).succeeded();
+    let update = filled(&block_with("secret update NAME"), "narrow", path);
+
+    job.shell(&block_with("run pulls")).exits(Exit::Differs);
+    job.shell(&update).succeeded();
+
+    // The error about a revocation shows the address too.
+    job.run_replacing("sleep", &format!("command pi secret rollback narrow -n ci -r {EU}"))
+        .reports(&job.with_real_names(&format!("ci/narrow ({path})")))
+        .exits(Exit::Error);
+    job.shell(&update).succeeded();
+    job.run().succeeded();
+    job.assert_finished();
+
+    let verify = format!("pi secret verify narrow -n ci -r {EU}");
+    job.shell(&format!("pi secret rollback narrow -n ci -r {EU}; {verify}"))
+        .reports("401")
+        .exits(Exit::Error);
+    job.shell(&filled(&block_with("secret rotate NAME"), "narrow", path)).succeeded();
+    job.shell(&verify).succeeded();
+}
+
+/// Makes Gitea's tokens look like GitLab's deploy tokens. Gitea ignores a token's username.
+const WITHOUT_ENDINGS: &str = r#"
+registry_token_ending() { gitea_token "$1" name | sed 's/^/? user-/'; }
+main "$@"
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_adapted_job_works_with_tokens_that_show_no_ending_and_have_a_username_each() {
+    let Some(job) = Job::set_up("gitea-adapted").await else { return };
+    let script = read("deploy/rotate-gitea-token.sh").replace("\nmain \"$@\"\n", WITHOUT_ENDINGS);
+    fs::write(job.home.path().join("adapted"), script).unwrap();
+    job.shell("cat adapted >~/rotation/rotate-gitea-token.sh").succeeded();
+    job.shell(&format!("{} --docker-username=user-first", job.replacement_by_hand("first", "read:package")))
+        .succeeded();
+    job.gitea.revoke_token(&job.team.user, "pulls");
+
+    job.assert_refuses(UNRELATED, &["does not have the token that you named"]);
+    job.shell("sh ~/rotation/run first").succeeded();
+
+    // The answer to a creation is lost. In the next run, a secret gets the old token back.
+    let lost = r#"if [[ $* == *--data* ]]; then command "$@" >/dev/null; return 28; fi; command "$@""#;
+    job.run_replacing("curl", lost).exits(Exit::Error);
+    job.run_replacing("sleep", &format!("command pi secret rollback copy -n ci -r {EU}"))
+        .reports("eu-west1: ci/copy")
+        .exits(Exit::Error);
+    job.shell(&filled(&block_with("secret update NAME"), "copy", HOST)).succeeded();
+    job.run().succeeded();
+
+    let current = job.state("current-name").unwrap();
+    assert_eq!(job.gitea.token_names(&job.team.user), [&current, UNRELATED]);
+    let payload = job.shell("pi secret get regcred --reveal").json();
+    assert_eq!(payload["auths"][job.gitea.address()]["username"], format!("user-{current}"));
+    assert_eq!(files_below(&job.home.path().join("rotation/state")).len(), 3, "one ending is kept");
+    job.assert_pulls_work();
 }
