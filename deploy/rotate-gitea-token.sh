@@ -287,7 +287,7 @@ revoke_token() {
     local ending holders='' shown file
     ending=$(ending_of "$1")
     if [[ $ending ]]; then
-        # The job saves a token's ending before it stores that token. So without one, no secret has it.
+        # An ending is saved before its token is stored. So without one, no secret has the token.
         [[ $ending == '?' ]] || holders=$(holders_of "$ending")
         [[ ! $holders ]] || fail "the token $1 was not revoked, because these secrets have it:"$'\n'"$holders"
 
@@ -387,8 +387,8 @@ test_login() {
     fi
 }
 
-# Prints "REGION: NAMESPACE/NAME (REGISTRY)" for each secret whose payload contains the text $1, also
-# in base64.
+# Prints "REGION: NAMESPACE/NAME (REGISTRY)" for each secret whose payload contains the text $1,
+# also in base64.
 holders_of() {
     pi secret get --all-namespaces --all-regions --reveal --output=json | TEXT=$1 jq --raw-output "$LOGINS"'
         def has_text: contains(env.TEXT);
