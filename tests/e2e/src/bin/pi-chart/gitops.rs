@@ -2,7 +2,6 @@
 //! then commits where it would call Helm, so `restores.rs` serves both ways.
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::json;
 
 use crate::argo::Argo;
 use crate::site::Site;
@@ -91,7 +90,7 @@ pub async fn keep_the_policy(site: &mut Site<'_>) -> Result<()> {
 /// starts a sync by hand.
 pub async fn end_a_waiting_sync(site: &mut Site<'_>) -> Result<()> {
     let before = site.pods(UID).await?;
-    site.values["rollout"] = json!({"image": "localhost/pi-secrets:typo"});
+    let image = std::mem::replace(&mut site.values["image"], "localhost/pi-secrets:typo".into());
     site.save()?;
     site.run("push 'Mistype the image'").await?;
     site.await_output("pi_kubectl get pods -l app=pi-check", "ErrImageNeverPull").await?;
@@ -100,7 +99,7 @@ pub async fn end_a_waiting_sync(site: &mut Site<'_>) -> Result<()> {
     site.run("await_sync Failed").await?;
 
     // The objects already match this commit, so Argo CD starts no sync by itself.
-    site.values["rollout"] = json!({});
+    site.values["image"] = image;
     site.save()?;
     site.run("push 'Correct the image'; await_sync 'Failed Synced'").await?;
     start_a_sync(site).await?;
