@@ -85,7 +85,7 @@ gitea() {
     fail "$GITEA_URL refuses the account $GITEA_USER: $error. The usual causes:
   - The netrc file $GITEA_NETRC has a wrong login or password, or a port after the machine's name.
   - The password has a space or begins with #, and lacks double quotes in that file.
-  - The account has two-factor login, or must change its password at its next login.
+  - The account is blocked, has two-factor login, or must change its password at its next login.
   - Gitea has the setting ENABLE_BASIC_AUTHENTICATION = false."
 }
 
@@ -103,7 +103,8 @@ main() {
     if [[ -e $STATE/current-name ]]; then
         check_secret "${1:-}"
     else
-        [[ ${1:-} ]] || fail "the first run needs the name of the token that the secret $SECRET has: $0 NAME"
+        [[ ${1:-} ]] ||
+            fail "the first run needs the name of the token that the secret $SECRET has: sh ~/rotation/run NAME"
         adopt_token "$1"
     fi
 
@@ -343,8 +344,10 @@ regions_without() {
 # shellcheck disable=SC2016
 readonly LOGINS='
     def lower_keys: with_entries(.key |= ascii_downcase);
+    def docker_hub: sub("^((registry(-1)?\\.)?docker\\.io|(registry\\.)?hub\\.docker\\.com)$"; "index.docker.io");
     def address: sub("^https?://"; ""; "i") | sub("^[^/]*@"; "") | capture("^(?<host>[^/]*)(?<path>.*)")
-        | (.host | ascii_downcase | rtrimstr(":443")) + (.path | sub("^/v[12]/"; "/") | rtrimstr("/"));
+        | (.host | ascii_downcase | rtrimstr(":443") | docker_hub)
+            + (.path | sub("^/v[12]/"; "/") | rtrimstr("/"));
     def logins: .data[] | @base64d | fromjson? | lower_keys | .auths // {} | to_entries[]
         | (.key | address) as $address | .value | objects | lower_keys
         | ((.auth | strings | @base64d? | capture("^(?<username>[^:]*):(?<password>.*)")) // .)

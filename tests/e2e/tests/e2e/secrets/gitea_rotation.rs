@@ -446,6 +446,20 @@ async fn the_repairs_work_for_a_login_with_a_path_or_a_scheme() {
     job.shell(&verify).succeeded();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_job_finds_the_login_of_docker_hub_under_each_of_its_names() {
+    let Some(job) = Job::set_up("gitea-hub").await else { return };
+    // Only one function of the script runs, and it contacts no registry.
+    let script = read("deploy/rotate-gitea-token.sh").replace("\nmain \"$@\"", "\nsecret_logins");
+    fs::write(job.home.path().join("logins.sh"), script).unwrap();
+    job.shell("pi secret create hub --docker-username=bob --docker-password=token-12345678").succeeded();
+
+    for host in ["docker.io", "index.docker.io", "registry-1.docker.io"] {
+        let variables = format!("SECRET=hub IMAGE={host}/team/app:v1 STATE=- GITEA_USER=- GITEA_NETRC=-");
+        assert_eq!(job.shell(&format!("{variables} bash logins.sh")).json()["ending"], "12345678");
+    }
+}
+
 /// Makes Gitea's tokens look like GitLab's deploy tokens. Gitea ignores a token's username.
 const WITHOUT_ENDINGS: &str = r#"
 registry_token_ending() { gitea_token "$1" name | sed 's/^/? user-/'; }
