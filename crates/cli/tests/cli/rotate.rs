@@ -237,6 +237,16 @@ fn fail_if_left_finds_the_old_password_as_a_token_or_as_a_username() {
 }
 
 #[test]
+fn a_user_whose_name_was_its_password_does_not_count_as_that_password() {
+    let home = two_regions();
+    store(&home, "regcred", &["r.test=admin:admin"]);
+    store(&home, "other", &["r.test=admin:another-token"]);
+
+    rotate(&home, &format!("{ROTATE} --fail-if-left"));
+    assert_eq!(logins(&home, "regcred"), ["r.test=admin:new-pw"]);
+}
+
+#[test]
 fn all_names_of_docker_hub_are_one_host() {
     let home = two_regions();
     let names = ["https://index.docker.io/v1/", "docker.io/team", "registry-1.docker.io"];

@@ -82,9 +82,10 @@ impl Login {
     }
 
     /// Whether the username is the password of `other`, as some registries take a token. At another
-    /// registry, it is more likely a user whose name equals a weak password.
+    /// registry, or in a login such as `admin:admin`, it is more likely a user whose name equals a
+    /// weak password.
     pub(crate) fn is_named_by_password_of(&self, other: &Login) -> bool {
-        self.username == *other.password && self.serves_registry_of(other)
+        self.username == *other.password && self.username != other.username && self.serves_registry_of(other)
     }
 
     /// Whether the login has the host and port of `server`, under any path or spelling. A pattern
