@@ -29,6 +29,7 @@ use pi_cluster_file::layout::{KEYS, KeyPaths};
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
 
+use self::held::Purpose;
 use self::pods::{Namespace, Pod, Pods, pod_name};
 use self::revision::Revision;
 use super::file::ClusterFile;
@@ -47,7 +48,7 @@ const BALANCER_WAIT: Duration = Duration::from_secs(120);
 const NO_LEADER: &str = "the gateway does not reach the region's leader";
 const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md";
 /// Ends the refusals that an operator meets who tries a restore as an ordinary upgrade.
-const RESTORE_STEPS: &str = "To start from a backup or a surviving node, set the chart's value `hold`: \
+const RESTORE_STEPS: &str = "A restore or a recovery has other steps, with the chart's value `hold`: \
      /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region";
 /// Replaces [`RESTORE_STEPS`] if the operator has already set `hold`.
 const STILL_SERVES: &str = "The value `hold` does not stop those nodes, because a node that stays still serves. \
@@ -212,12 +213,16 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
         return Ok(());
     }
 
-    if values::holds_a_node(cx) && held::starts_region_again(file, region, &namespace, &deployed, cx).await? {
+    if values::holds_a_node(cx)
+        && held::check(file, region, &namespace, &deployed, cx).await? == Purpose::StartAgain
+    {
         // Helm does not delete the nodes of a failed revision, and a GitOps tool may not prune.
         if let Some(revision) = revision {
             revision.delete_other_nodes(&wanted, cx).await?;
         }
-        cx.line("a node is held, so the old nodes stop. Their volumes stay".to_owned());
+        cx.line(
+            "a node is held, so only the nodes of the cluster file stay. No volume is deleted".to_owned(),
+        );
         return Ok(());
     }
 
@@ -265,11 +270,10 @@ fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>,
 
     let staying = seen.voters().into_iter().filter(|id| region.nodes.contains_key(id)).count();
     if staying == 0 || staying + 1 < region.nodes.len() {
-        let restore =
-            if staying == 0 { format!(". That keeps the data. {RESTORE_STEPS}") } else { String::new() };
         return Err(format!(
             "region {} would have only {staying} of {} voters until its new nodes have joined. Add the new \
-             nodes in one upgrade, and remove the old ones in the next{restore}",
+             nodes in one upgrade, and remove the old ones in the next, which keeps the region's data.\n\
+             {RESTORE_STEPS}",
             region.name,
             region.nodes.len()
         ));

@@ -13,6 +13,7 @@ starts without the Secret pi-rollout.
 {{- if .Values.hold }}
 {{- $rules = list
   (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "list" "delete"))
+  (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" (list "list"))
   (dict "apiGroups" (list "") "resources" (list "services") "verbs" (list "list" "delete")) }}
 {{- end }}
 {{- $jobSpec := dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 86400 }}

@@ -30,7 +30,7 @@
 Outdated values must not take a seal key back. In a rollback, the Job pi-check does this. A restore,
 which holds a node, gives up the old nodes' data, so it does not need their keys.
 */}}
-{{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values. If the release was installed with the wrong keys, uninstall it first. For that, or if there is no later copy, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md. To start from a backup or a surviving node, set the chart's value `hold`: /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region" }}
+{{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values. If the release was installed with the wrong keys, uninstall it first. For that, or if there is no later copy, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md. A restore or a recovery has other steps, with the chart's value `hold`: /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region" }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $annotations := .metadata.annotations | default dict }}
 {{- $secret := get $annotations "secrets.pi/seal-secret" }}

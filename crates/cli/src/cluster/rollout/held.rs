@@ -21,34 +21,63 @@ use pi_cluster_file::Region;
 use pi_cluster_file::plan::Observed;
 
 use super::RESTORE_GUIDE;
-use super::pods::Namespace;
+use super::pods::{CLAIMS, Namespace, STATEFUL_SETS};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// Whether a held release starts the region again, so that the old nodes may be stopped. Fails if
-/// the release looks like an earlier one. `deployed` has the nodes that have a StatefulSet.
-pub(super) async fn starts_region_again(
+/// What a held release means for the deployed nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It restores or recovers the region, so the old nodes may be stopped.
+    StartAgain,
+    /// The region continues, so the checks of an ordinary upgrade apply.
+    Upgrade,
+}
+
+/// Finds the purpose of a held release, and refuses an earlier one or that of another region.
+/// `deployed` has the nodes that have a StatefulSet.
+pub(super) async fn check(
     file: &ClusterFile<'_>,
     region: &Region,
     namespace: &Namespace,
     deployed: &BTreeSet<u64>,
     cx: &Context,
-) -> Result<bool> {
+) -> Result<Purpose> {
     // Ask Kubernetes, because a healthy region also seems down if its gateway is broken or the
     // Job's credential is disabled.
     if namespace.serving_nodes().await?.iter().any(|id| region.nodes.contains_key(id)) {
-        return Ok(false);
+        return Ok(Purpose::Upgrade);
     }
 
+    check_same_region(region, namespace).await?;
     check_all_are_listed(region, deployed)?;
-    let Some(seen) = ask_leader(file, region, cx).await else { return Ok(true) };
-    check_no_id_returns(region, &seen)?;
+    let Some(seen) = ask_leader(file, region, cx).await else { return Ok(Purpose::StartAgain) };
+
+    // An abandoned restore leaves volumes, but the old nodes have never heard of their ids.
+    let with_volume: BTreeSet<u64> = namespace.list(CLAIMS).await?.into_keys().collect();
+    check_no_id_returns(region, &seen, &(&with_volume - deployed))?;
 
     // A restore keeps no member, and a region with a leader needs no recovery.
-    Ok(!region.nodes.keys().any(|id| seen.members.contains_key(id)))
+    let keeps_a_member = region.nodes.keys().any(|id| seen.members.contains_key(id));
+    Ok(if keeps_a_member { Purpose::Upgrade } else { Purpose::StartAgain })
+}
+
+/// Refuses to stop the nodes of another region, which often have the same ids.
+async fn check_same_region(region: &Region, namespace: &Namespace) -> Result {
+    for set in namespace.list(STATEFUL_SETS).await?.values() {
+        let Some(deployed) = set["metadata"]["labels"]["region"].as_str() else { continue };
+        if deployed != region.name.as_str() {
+            return Err(Failure::local(format!(
+                "the release holds a node of region {}, but this namespace runs region {deployed}. Nothing was \
+                 changed. Choose the right Kubernetes cluster and namespace",
+                region.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The region's members. Every failure counts as no answer, also a missing credential: a new
@@ -78,20 +107,23 @@ fn check_all_are_listed(region: &Region, deployed: &BTreeSet<u64>) -> Result {
     )))
 }
 
-/// Refuses ids that the region has had before, because their volumes may still have old data.
-fn check_no_id_returns(region: &Region, seen: &Observed) -> Result {
+/// Refuses ids that were used before, because their volumes may still have old data. `left_volumes`
+/// has the ids that have a volume, but no StatefulSet.
+fn check_no_id_returns(region: &Region, seen: &Observed, left_volumes: &BTreeSet<u64>) -> Result {
     let mut returning = Vec::from_iter(region.nodes.keys());
-    returning.retain(|id| **id < seen.next_id && !seen.members.contains_key(id));
+    returning
+        .retain(|id| !seen.members.contains_key(id) && (**id < seen.next_id || left_volumes.contains(id)));
     if returning.is_empty() {
         return Ok(());
     }
 
+    let first_unused = seen.next_id.max(left_volumes.last().map_or(0, |id| id + 1));
     Err(Failure::local(format!(
-        "the release holds a node, but the nodes {returning:?} are no members of region {}, which has already \
-         used or reserved their ids. They could start with old data, so nothing was changed.\n\
+        "the release holds a node, but the nodes {returning:?} are no members of region {}, and their ids were \
+         used or reserved before. They could start with old data, so nothing was changed.\n\
          If this is an earlier file, as after a revert, return to the latest cluster file and values.\n\
-         To restore a backup, move those ids to `removed`, and give `nodes` unused ids of {} or more \
+         To restore a backup, move those ids to `removed`, and give `nodes` unused ids of {first_unused} or more \
          ({RESTORE_GUIDE})",
-        region.name, seen.next_id
+        region.name
     )))
 }

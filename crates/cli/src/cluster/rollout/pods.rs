@@ -13,6 +13,7 @@ use crate::failure::{Failure, Result};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
+pub(super) const CLAIMS: Kind = Kind { group: "api/v1", plural: "persistentvolumeclaims" };
 pub(super) const JOBS: Kind = Kind { group: "apis/batch/v1", plural: "jobs" };
 pub(super) const PODS: Kind = Kind { group: "api/v1", plural: "pods" };
 pub(super) const SERVICES: Kind = Kind { group: "api/v1", plural: "services" };

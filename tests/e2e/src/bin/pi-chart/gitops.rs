@@ -1,7 +1,7 @@
 //! The stages in which Argo CD runs the chart, with the guide's Application. The operator's shell
 //! then commits where it would call Helm, so `restores.rs` serves both ways.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 use crate::argo::Argo;
 use crate::site::Site;
@@ -112,20 +112,25 @@ async fn start_a_sync(site: &Site<'_>) -> Result<()> {
     site.run(AWAIT_HEALTHY).await.map(drop)
 }
 
-/// Git returns to the first held commit, none of whose nodes is still a member.
-pub async fn revert_to_a_held_commit(site: &Site<'_>) -> Result<()> {
+/// Git returns to the held commit of the recovery, none of whose nodes is still a member, and then
+/// to that of the abandoned restore.
+pub async fn revert_to_held_commits(site: &Site<'_>) -> Result<()> {
     let before = site.pods(UID).await?;
-    let held = site.output("git log --reverse --grep='Hold a node' --format=%H").await?;
-    let first = held.lines().next().context("run the stages `recover` and `rewind` first")?;
+    let held = site.output("git log --reverse --grep='^Hold a node' --format=%H").await?;
+    let [recovery, _, abandoned, _] = Vec::from_iter(held.lines())[..] else {
+        bail!("run the stages `recover`, `rewind` and `cancel` first");
+    };
 
-    site.run(&format!("git checkout {first} -- . && push Revert && await_sync Failed")).await?;
-    let refusal = site.follow(GITOPS, 2).await?;
-    ensure!(refusal.contains(&format!("nodes {:?} in neither", site.nodes)), "the hook has another cause");
-    tokio::time::sleep(stages::OBSERVE_FOR).await;
-    ensure!(site.pods(UID).await? == before, "the refused commit has changed the pods");
+    for (commit, cause) in [(recovery, "in neither `nodes` nor `removed`"), (abandoned, "are no members")] {
+        site.run(&format!("git checkout {commit} -- . && push Revert && await_sync Failed")).await?;
+        ensure!(site.follow(GITOPS, 2).await?.contains(cause), "the refusal lacks {cause:?}");
+        tokio::time::sleep(stages::OBSERVE_FOR).await;
+        ensure!(site.pods(UID).await? == before, "the refused commit has changed the pods");
 
-    site.run("git revert --no-edit HEAD").await?;
-    site.follow(CHANGE, 0).await.map(drop)
+        site.run("git revert --no-edit HEAD").await?;
+        site.follow(CHANGE, 0).await?;
+    }
+    Ok(())
 }
 
 /// Deletes the namespace, and restores the backup that the CronJob has taken.

@@ -116,7 +116,7 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
         "replace" => gitops::replace_a_node(site).await,
         "policy" => gitops::keep_the_policy(site).await,
         "waiting" => gitops::end_a_waiting_sync(site).await,
-        "revert" => gitops::revert_to_a_held_commit(site).await,
+        "revert" => gitops::revert_to_held_commits(site).await,
         _ => bail!("unknown stage"),
     }
 }

@@ -171,7 +171,7 @@ async fn a_node_that_stays_protects_the_region(site: &Site) {
     site.start_pod(1, "True").await;
     site.region.ok("pi credential disable pi-rollout").await;
     site.assert_refused("1", &["nodes [2, 3]", "a node that stays still serves"]).await;
-    site.assert_refused("", &["nodes [2, 3]", "set the chart's value `hold`"]).await;
+    site.assert_refused("", &["nodes [2, 3]", "with the chart's value `hold`"]).await;
 
     site.region.ok("pi credential enable pi-rollout").await;
 }
@@ -183,10 +183,10 @@ async fn restore(site: &mut Site) {
     site.apply("nodes.yaml", "").await;
     let generated = site.generate(&[6, 7, 8], &[1, 2, 3], "--backup us.pibackup").await;
     assert!(!generated.contains("warning"), "{generated}");
-    site.assert_refused("", &["only 0 of 3 voters", "set the chart's value `hold`"]).await;
+    site.assert_refused("", &["only 0 of 3 voters", "with the chart's value `hold`"]).await;
 
     annotate_a_later_seal_key(site).await;
-    site.assert_refused("", &["seal key", "set the chart's value `hold`"]).await;
+    site.assert_refused("", &["seal key", "with the chart's value `hold`"]).await;
     site.assert_refused("6", &["nodes [4] in neither `nodes` nor `removed`"]).await;
 
     site.generate(&[6, 7, 8], &[1, 2, 3, 4], "").await;
@@ -223,6 +223,19 @@ async fn an_earlier_held_file_is_refused(site: &Site) {
 
     site.generate(&[1, 2, 3], &[6, 7, 8], "").await;
     site.assert_refused("1", &["nodes [1, 2, 3] are no members", "unused ids of 9 or more"]).await;
+
+    // A restore onto node 9 was abandoned, so only its volume shows that the id is used.
+    let claim = json!({
+        "metadata": {"name": "data-pi-node-9-0", "labels": {"secrets.pi/node": "9"}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+    });
+    site.kube.post("/api/v1/namespaces/pi/persistentvolumeclaims", &claim).await.unwrap();
+    site.generate(&[9], &[6, 7, 8], "").await;
+    site.assert_refused("9", &["nodes [9] are no members", "unused ids of 10 or more"]).await;
+
+    site.kubectl("label statefulsets --all --overwrite region=eu-west1").await.succeeded();
+    site.assert_refused("9", &["this namespace runs region eu-west1"]).await;
+    site.kubectl("label statefulsets --all --overwrite region=us-central1").await.succeeded();
 
     // 0.12.0 accepts `hold` without a change of the nodes.
     site.generate(&[6, 7, 8], &[1, 2, 3, 4], "").await;
