@@ -133,6 +133,17 @@ async fn a_backup_is_uploaded_and_fetched_also_with_a_folder_in_the_bucket() {
 }
 
 #[tokio::test]
+async fn an_upload_gives_up_soon_if_the_store_is_down() {
+    let Some(mut operator) = Operator::new().await else { return };
+    operator.store.stop();
+
+    // By default, rclone retries for so long that the run's time limit deletes the pod and its log.
+    let ran = execute(&mut operator.upload());
+    assert_ne!(ran.code, Exit::Success);
+    assert_has(&ran.err, &["maximum number of attempts, 2,", "connection refused"]);
+}
+
+#[tokio::test]
 async fn a_backup_is_uploaded_and_fetched_with_the_buckets_kms_key() {
     let Some(operator) = Operator::new().await else { return };
     let administer = |line: String| operator.store.administer(&line).unwrap();
