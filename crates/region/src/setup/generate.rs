@@ -35,6 +35,7 @@ use super::{clients, disk, import, kubernetes, operator, restore, servers, shipp
 /// The generated files that contain keys, and backups, as lines of `.gitignore`. The last rule also
 /// covers a backup that is unfinished or was set aside, such as `NAME.pibackup.revision-7`.
 const IGNORED: [&str; 6] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml", "*.pibackup*"];
+const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region";
 
 /// The options of the command line.
 #[derive(Default)]
@@ -126,6 +127,13 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
                 path.display()
             );
         }
+    }
+
+    // A restore applies the Secrets only after the values.
+    if options.backup.is_some() && directory.cluster.is_in_kubernetes() {
+        return Ok(format!(
+            "{text}{NEXT} roll out or commit the values, with a new node in `hold`: {RESTORE_GUIDE}\n"
+        ));
     }
     Ok(text + &directory.next_steps("", None))
 }

@@ -182,7 +182,7 @@ async fn restore(site: &mut Site) {
     site.generate(&[1, 2, 3, 4], &[], "").await;
     site.apply("nodes.yaml", "").await;
     let generated = site.generate(&[6, 7, 8], &[1, 2, 3], "--backup us.pibackup").await;
-    assert!(!generated.contains("warning"), "{generated}");
+    assert!(!generated.contains("warning") && generated.contains("with a new node in `hold`"), "{generated}");
     site.assert_refused("", &["only 0 of 3 voters", "with the chart's value `hold`"]).await;
 
     annotate_a_later_seal_key(site).await;
