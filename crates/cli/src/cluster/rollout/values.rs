@@ -107,7 +107,7 @@ pub(super) async fn check_new_nodes_can_start(
     let format_until: BTreeMap<u64, String> = serde_json::from_str(json).unwrap_or_default();
     let pods_start_by = Timestamp::now() + POD_STARTS_WITHIN;
 
-    let (mut causes, mut options) = (Vec::new(), Vec::new());
+    let (mut causes, mut late_nodes) = (Vec::new(), Vec::new());
     for (id, pod) in namespace.pods(region).await? {
         let Some(until) = format_until.get(&id).and_then(|time| time.parse::<Timestamp>().ok()) else {
             continue;
@@ -115,7 +115,7 @@ pub(super) async fn check_new_nodes_can_start(
         let is_formatted = seen.members.contains_key(&id) || pod.runs_node;
         if !is_formatted && until < pods_start_by {
             causes.push(format!("the new node {id} may format its volume only until {until}"));
-            options.push(format!("--format {}/{id}", region.name));
+            late_nodes.push(format!("{}/{id}", region.name));
         }
     }
 
@@ -124,10 +124,10 @@ pub(super) async fn check_new_nodes_can_start(
     }
     Err(Failure::local(format!(
         "the release removes a running voter, but {}. That is 24 hours after `pi-region generate`, and at \
-         least one hour must be left. Nothing was changed. Run `pi-region generate cluster.toml {}`, apply \
-         {name}/secrets.yaml, and roll out or commit the new {name}/values.yaml",
+         least one hour must be left. Nothing was changed. Run `pi-region generate cluster.toml --format {}`, \
+         apply {name}/secrets.yaml, and roll out or commit the new {name}/values.yaml",
         causes.join(", and "),
-        options.join(" "),
+        late_nodes.join(" --format "),
         name = region.name
     )))
 }
