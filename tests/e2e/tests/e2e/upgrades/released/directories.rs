@@ -25,10 +25,11 @@ const INSTALLED: &str = "roots";
 /// A place for root directories that the archive does not have.
 const EMPTY_MACHINES: &str = "new";
 
-/// The files of a cluster directory, without `.gitignore`, which gains rules.
-fn generated_files(released: &Directories, name: &str) -> Files {
+/// The files that a cluster directory must have after `generate`: those of the release, with one
+/// more rule in `.gitignore`.
+fn expected_files(released: &Directories, name: &str) -> Files {
     let mut files = files_below(&released.path(name));
-    files.remove(&released.path(name).join(".gitignore"));
+    files.get_mut(&released.path(name).join(".gitignore")).unwrap().extend(b"*.pibackup*\n");
     files
 }
 
@@ -77,7 +78,7 @@ fn the_host_files_of_a_release_give_a_new_machine_the_same_keys() {
 #[ignore = "slow"]
 fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
     let released = Directories::of("0.7.1");
-    let files = generated_files(&released, ONE_REGION_IN_KUBERNETES);
+    let files = expected_files(&released, ONE_REGION_IN_KUBERNETES);
 
     released.generate(ONE_REGION_IN_KUBERNETES);
     assert_unchanged(&files);
@@ -87,7 +88,7 @@ fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
 #[ignore = "slow"]
 fn several_regions_in_kubernetes_get_the_same_bytes_as_from_0_8_0_and_later() {
     for released in ["0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.11.1", "0.12.0"].map(Directories::of) {
-        let files = generated_files(&released, TWO_REGIONS_IN_KUBERNETES);
+        let files = expected_files(&released, TWO_REGIONS_IN_KUBERNETES);
 
         released.generate(TWO_REGIONS_IN_KUBERNETES);
         assert_unchanged(&files);
