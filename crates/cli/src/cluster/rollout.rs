@@ -247,10 +247,11 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
 
     let unchanged = |why: String| Failure::local(why + "\nNothing was changed");
     plan::check(region, &seen).map_err(|refusal| unchanged(target.refused(&refusal)))?;
-    let smaller = without_new_nodes(region, &seen).map_err(unchanged)?;
-    values::check_new_nodes_can_start(&namespace, region, &seen, cx).await?;
-    match smaller {
-        Some(smaller) => FileRegion { region: &smaller, ..target }.converge(cx).await?,
+    match without_new_nodes(region, &seen).map_err(unchanged)? {
+        Some(smaller) => {
+            values::check_new_nodes_can_start(&namespace, region, &seen, cx).await?;
+            FileRegion { region: &smaller, ..target }.converge(cx).await?;
+        }
         None => cx.line("no running node leaves the region".to_owned()),
     }
     Ok(())
