@@ -56,7 +56,7 @@ fn set_up(site: &mut Site, group: &Group, member: &str) {
 
     site.write("bin/kubectl-oidc_login", include_str!("kubelogin.sh"));
     switch_to(site, member);
-    site.follow(&log_in.with(PROVIDER, &url).with("CLIENT_ID", &client_id));
+    assert_has(&site.follow(&log_in.with(PROVIDER, &url).with("CLIENT_ID", &client_id)), &["sub=", member]);
     assert_has(&site.must_run(&Anyone, "pi secret list"), &["regcred"]);
     assert_has(&site.must_run(&Anyone, PULL), &["of-the-team"]);
 
