@@ -33,6 +33,8 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/scaling.md", "further machines: see `tests/machines/check.sh`"),
 ];
 
+const ARCHIVE: &str = "docs/reference/members.md";
+
 /// The password that the tutorial leaves in `regcred`.
 pub const PASSWORD: &str = "new";
 
@@ -53,14 +55,15 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
             }
             "operating/keys-and-certificates.md" => {
                 follow_twice(&page, reader);
-                // The reference has the single commands, whose CA a later guide uses.
+                // The archive has the single commands, whose CA a later guide uses.
                 reader.must_run("mkdir single && cd single");
-                follow_twice("docs/reference/members.md", reader);
+                follow_some_twice(ARCHIVE, reader, |step| !checks_a_backup(step));
                 reader.must_run("mkdir -p ~/keys && cp -a ca ~/keys/");
             }
             "operating/backups.md" => {
                 follow_twice(&page, reader);
-                // The reference checks the backup that the guide has taken.
+                // The archive checks the backup that the guide has taken.
+                follow_some_twice(ARCHIVE, reader, checks_a_backup);
                 follow_twice("docs/reference/machines.md", reader);
             }
             "rotating.md" => {
@@ -76,8 +79,7 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                     let is_chosen = |step: &Step| {
                         step.commands.contains("rollback") == is_undo && !step.commands.contains("outdated")
                     };
-                    follow_some(&page, reader, is_chosen);
-                    repeat_some(&page, reader, is_chosen);
+                    follow_some_twice(&page, reader, is_chosen);
                 }
             }
             "api.md" => match pi_e2e::python::environment() {
@@ -87,6 +89,16 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
             _ => follow_twice(&page, reader),
         }
     }
+}
+
+/// Follows the chosen steps of a page, and then repeats them.
+fn follow_some_twice(page: &str, reader: &mut Shell, is_chosen: impl Fn(&Step) -> bool) {
+    follow_some(page, reader, &is_chosen);
+    repeat_some(page, reader, &is_chosen);
+}
+
+fn checks_a_backup(step: &Step) -> bool {
+    step.commands.contains("us.pibackup")
 }
 
 /// The pages in the index's tables of guides, without those that are [`LEFT_OUT`].

@@ -190,9 +190,14 @@ fn repair(key: &str, entries: &str) -> String {
     }
 }
 
-/// The guide's block with placeholders that contains `text`.
+/// The block that contains `text`, in the guide or in its repair of a hand-made Secret.
 fn block_with(text: &str) -> String {
-    markdown::texts_of(&read(PAGE), "sh skip").into_iter().find(|block| block.contains(text)).unwrap()
+    let rare_cases = read("docs/rare-cases.md");
+    let sections = markdown::sections(&rare_cases, 3);
+    let repair = sections.iter().find(|section| section.heading.starts_with("A hand-made")).unwrap();
+
+    let blocks = markdown::texts_of(&(read(PAGE) + repair.text), "sh skip");
+    blocks.into_iter().find(|block| block.contains(text)).unwrap()
 }
 
 /// Pulls with the helper and the kubelet's plugin in each region, and with each Kubernetes Secret.

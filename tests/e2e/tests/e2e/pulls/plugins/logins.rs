@@ -312,8 +312,10 @@ async fn the_guide_erases_account_tokens_and_nothing_else() {
     if pi_test_report::lacks(&["jq"]) {
         return;
     }
-    let page = std::fs::read_to_string(pi_e2e::files::root().join("docs/pulling/login.md")).unwrap();
-    let blocks = pi_test_report::markdown::texts_of(&page, "sh skip");
+    let page = std::fs::read_to_string(pi_e2e::files::root().join("docs/rare-cases.md")).unwrap();
+    let sections = pi_test_report::markdown::sections(&page, 3);
+    let section = sections.iter().find(|section| section.heading.ends_with("a Docker account")).unwrap();
+    let blocks = pi_test_report::markdown::texts_of(section.text, "sh skip");
     let block = |text| blocks.iter().map(String::as_str).find(|block| block.contains(text));
     let (list, clean) = (block("secret list -A --reveal").unwrap(), block("--purge").unwrap());
 

@@ -8,6 +8,7 @@ use super::block::blocks;
 use super::site::{Choice, Site};
 
 pub const PAGE: &str = "docs/operating/api-credentials.md";
+const RARE_CASES: &str = "docs/rare-cases.md";
 
 /// A tenant with one secret, and one that it has deleted.
 const GLOBEX: &str = "
@@ -37,7 +38,7 @@ fn create_and_copy(site: &mut Site) {
     assert_has(&site.must_run(&Anyone, "pi secret list; rm -r .pi"), &["regcred"]);
 
     let [copy] = blocks(PAGE, "Add a credential to a region");
-    let [register] = blocks(PAGE, "While another region is down");
+    let [register] = blocks(RARE_CASES, "You must copy a credential while a region is down");
     site.must_fail(&Anyone, &log_in("alice", EU));
     site.follow(&copy);
     site.must_run(&Anyone, &log_in("alice", EU));
@@ -129,7 +130,8 @@ fn replace_the_configured_operator(site: &mut Site) {
     site.must_run(&Anyone, "pi --config bob.yaml credential disable operator; cp -p config refused");
     site.must_fail(&Operator, "pi credential list -r us-central1");
 
-    let [log_in_as_bob] = blocks(PAGE, "Before a region starts without data");
+    let [log_in_as_bob] =
+        blocks(RARE_CASES, "A region starts without data, and the configured operator is disabled");
     site.follow(&log_in_as_bob);
     site.must_run(&Operator, "pi credential list; mv refused config");
 
