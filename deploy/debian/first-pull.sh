@@ -20,8 +20,8 @@ install_packages() {
 
 # Needs a running cluster. `.ci/newcomer` calls this too.
 pull_image() { # README
-    # The README's first block builds the programs, and its second one defines `pull`.
-    eval "$(awk '/^```/ { inside = $0 == "```sh" && ++blocks == 2; next } inside' "$1")"
+    # The README's first block builds the programs. The next three store a login, and define `pull`.
+    eval "$(awk '/^```/ { inside = $0 == "```sh" && ++blocks >= 2 && blocks <= 4; next } inside' "$1")"
     for _ in {1..30}; do
         pull && break
         sleep 1
