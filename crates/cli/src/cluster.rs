@@ -24,7 +24,7 @@ mod wait;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand};
 use pi_client::Client;
 use pi_client::admin::{Member, SetQuotaRequest};
 use pi_client::settings::Side;
@@ -42,6 +42,10 @@ use crate::credentials::tenants::NewTenant;
 use crate::failure::Result;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session};
+
+/// Declares `--dry-run` for a command. No code reads a field of this type: `root/parse.rs` finds
+/// the option by the name `dry_run`, and the command obeys [`Context::dry_run`].
+type DryRunFlag = bool;
 
 /// `pi cluster …`.
 #[derive(Debug, Subcommand)]
@@ -124,8 +128,8 @@ pub(crate) enum ClusterCommand {
         #[arg(short = 'f', long = "filename", value_name = "FILE")]
         file: PathBuf,
         /// Only check the file and print the plan; change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
         /// How long to wait without progress, for example for a new node to start. A node that is
         /// catching up gets ten times as long
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = args::timeout)]
@@ -156,8 +160,8 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "ADDRESS", requires = "node")]
         address: Option<String>,
         /// Only run the safety checks; do not add or remove any node
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
     },
     /// Replace a running or failed node with a new one
     ///
@@ -174,8 +178,8 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "ADDRESS", requires = "new")]
         address: Option<String>,
         /// Only run the safety checks; do not add or remove any node
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
     },
     /// Remove a node from a region
     RemoveNode {
@@ -183,8 +187,8 @@ pub(crate) enum ClusterCommand {
         #[arg(value_name = "ID")]
         node: u64,
         /// Only run the safety checks; do not add or remove any node
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
     },
     /// Change the addresses of a node, keeping its id and data
     ///
@@ -199,8 +203,8 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "ADDRESS")]
         address: String,
         /// Only check that the node responds at the new address; change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
     },
     /// Transfer a region's leadership to another node
     TransferLeader {
@@ -208,8 +212,8 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "ID")]
         to: Option<u64>,
         /// Only show which node would become the leader
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
     },
     /// Prepare a node for a restart
     ///
@@ -219,8 +223,8 @@ pub(crate) enum ClusterCommand {
         #[arg(value_name = "ID")]
         node: u64,
         /// Only check that the region stays available without the node
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
     },
     /// Put a drained node back into service without a restart
     Undrain {
@@ -282,8 +286,8 @@ pub(crate) enum UpgradeCommand {
     /// because only the new release can read the new format.
     Finalize {
         /// Only check that the upgrade can be finalized; change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[arg(long, action = ArgAction::SetTrue)]
+        dry_run: DryRunFlag,
     },
 }
 
@@ -301,9 +305,10 @@ pub(crate) struct SetQuotaArgs {
     pub pods: Option<u32>,
 }
 
-/// Runs `pi cluster …`.
+/// Runs `pi cluster …`. The arms ignore their [`DryRunFlag`], because `cx` has its value.
 pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
     match command {
+        // These commands take their regions from a cluster file.
         ClusterCommand::Deploy(args) => machines::deploy::run(&args, cx).await,
         ClusterCommand::Restart(args) => machines::restart::run(&args, cx).await,
         ClusterCommand::Restore(args) => machines::restore::run(&args, cx).await,
@@ -320,48 +325,65 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         ClusterCommand::Rollout { file: path, check: true } => {
             rollout::check(&ClusterFile::load(&path, rollout::CHECK_WAIT, cx)?, cx).await
         }
-        command => run_in_session(command, cx).await,
+
+        // These commands work on each region that the settings select.
+        ClusterCommand::Status { output, ignore_warnings } => {
+            status::run(output.format, ignore_warnings, &open_session(cx).await?).await
+        }
+        ClusterCommand::Keys { output } => keys::list(output.format, &open_session(cx).await?).await,
+        ClusterCommand::RotateKey { no_wait } => keys::rotate(no_wait, &open_session(cx).await?).await,
+        ClusterCommand::History(args) => history::run(&args, &open_session(cx).await?).await,
+        ClusterCommand::SetQuota(args) => set_quota(&args, &open_session(cx).await?).await,
+
+        // These commands work on exactly one region.
+        ClusterCommand::Backup { output } => {
+            let session = open_session(cx).await?;
+            backup::run(only_region(&session)?, &output).await
+        }
+        ClusterCommand::Form { file: None, nodes, .. } => {
+            change_region(cx, async |region| members::form(region, nodes).await).await
+        }
+        ClusterCommand::AddNode { node, address, .. } => {
+            change_region(cx, async |region| members::add(region, node, address, None).await).await
+        }
+        ClusterCommand::ReplaceNode { old, new, address, .. } => {
+            change_region(cx, async |region| members::add(region, new, address, Some(old)).await).await
+        }
+        ClusterCommand::RemoveNode { node, .. } => {
+            change_region(cx, async |region| members::remove(region, node).await).await
+        }
+        ClusterCommand::MoveNode { node, address, .. } => {
+            change_region(cx, async |region| members::move_node(region, node, &address).await).await
+        }
+        ClusterCommand::TransferLeader { to, .. } => {
+            change_region(cx, async |region| members::transfer_leader(region, to).await).await
+        }
+        ClusterCommand::Drain { node, .. } => {
+            change_region(cx, async |region| members::drain(region, node).await).await
+        }
+        ClusterCommand::Undrain { node } => {
+            change_region(cx, async |region| members::undrain(region, node).await).await
+        }
+        ClusterCommand::Upgrade(UpgradeCommand::Finalize { .. }) => {
+            change_region(cx, members::finalize_upgrade).await
+        }
     }
 }
 
-/// Runs a command that takes its regions from the settings, and not from a cluster file.
-async fn run_in_session(command: ClusterCommand, cx: &Context) -> Result {
-    let session = &Session::open_as(Side::Operator, cx).await?;
+async fn open_session(cx: &Context) -> Result<Session> {
+    Session::open_as(Side::Operator, cx).await
+}
+
+/// The session's region. Fails if the settings select several.
+fn only_region(session: &Session) -> Result<Region<'_>> {
     let several = "this command works on one region at a time. Specify one region with -r REGION";
-    let region = || session.targets.only(several).map(|name| session.region(name));
+    Ok(session.region(session.targets.only(several)?))
+}
 
-    let done = match command {
-        ClusterCommand::Status { output, ignore_warnings } => {
-            return status::run(output.format, ignore_warnings, session).await;
-        }
-        ClusterCommand::Form { nodes, .. } => members::form(region()?, nodes).await,
-        ClusterCommand::Apply { .. }
-        | ClusterCommand::Deploy(_)
-        | ClusterCommand::Restart(_)
-        | ClusterCommand::Restore(_)
-        | ClusterCommand::Rollout { .. } => {
-            unreachable!("`run` handles the commands with a cluster file")
-        }
-        ClusterCommand::AddNode { node, address, .. } => members::add(region()?, node, address, None).await,
-        ClusterCommand::ReplaceNode { old, new, address, .. } => {
-            members::add(region()?, new, address, Some(old)).await
-        }
-        ClusterCommand::RemoveNode { node, .. } => members::remove(region()?, node).await,
-        ClusterCommand::MoveNode { node, address, .. } => members::move_node(region()?, node, &address).await,
-        ClusterCommand::TransferLeader { to, .. } => members::transfer_leader(region()?, to).await,
-        ClusterCommand::Drain { node, .. } => members::drain(region()?, node).await,
-        ClusterCommand::Undrain { node } => members::undrain(region()?, node).await,
-        ClusterCommand::Upgrade(UpgradeCommand::Finalize { .. }) => {
-            members::finalize_upgrade(region()?).await
-        }
-        ClusterCommand::Backup { output } => return backup::run(region()?, &output).await,
-        ClusterCommand::Keys { output } => return keys::list(output.format, session).await,
-        ClusterCommand::RotateKey { no_wait } => return keys::rotate(no_wait, session).await,
-        ClusterCommand::History(args) => return history::run(&args, session).await,
-        ClusterCommand::SetQuota(args) => return set_quota(&args, session).await,
-    };
-
-    done?.print(None, None, cx);
+/// Runs `change` in the one region that the settings select, and prints its result.
+async fn change_region(cx: &Context, change: impl AsyncFnOnce(Region<'_>) -> Result<Done>) -> Result {
+    let session = open_session(cx).await?;
+    change(only_region(&session)?).await?.print(None, None, cx);
     Ok(())
 }
 
