@@ -49,7 +49,8 @@ fn the_index_lists_every_page_of_the_manual() {
     let pages = documents().into_iter().filter_map(|(path, _)| Some(path.strip_prefix("docs/")?.to_owned()));
     let pages = pages.filter(|page| page != "README.md" && !page.starts_with("adr/"));
     let pages = pages.filter(|page| page != "operating/bad-days.md");
-    report("docs/README.md", pages.filter(|page| !index.contains(&format!("]({page})"))).collect());
+    let is_listed = |page: &str| [')', '#'].iter().any(|end| index.contains(&format!("]({page}{end}")));
+    report("docs/README.md", pages.filter(|page| !is_listed(page)).collect());
 }
 
 #[test]

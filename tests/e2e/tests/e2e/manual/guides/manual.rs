@@ -1,8 +1,9 @@
-//! Follows the guides in the order of `docs/README.md`, on the cluster of the tutorial.
+//! Follows the guides that `docs/README.md` lists, on the cluster of the tutorial.
 //!
 //! The reader has one shell and one directory, and is also root on node 1 of `us-central1`. A local
 //! registry takes the place of `registry.example.com`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use pi_dev::{Cluster, Role};
@@ -15,8 +16,43 @@ use super::page::Step;
 use super::shell::Shell;
 use super::{follow, follow_some, shell_in};
 
+/// The guides that are followed here. A guide may use what an earlier one has created.
+const FOLLOWED: &[&str] = &[
+    "pulling.md",
+    "pulling/docker.md",
+    "pulling/podman.md",
+    "pulling/ci.md",
+    "pulling/pipeline.md",
+    "pulling/kubernetes.md",
+    "pulling/login.md",
+    "rotating.md",
+    "rotating-on-a-schedule.md",
+    "history.md",
+    "leaked.md",
+    "api.md",
+    "operating/api-credentials.md",
+    "operating/sizing.md",
+    "operating/keys-and-certificates.md",
+    "operating/sealing.md",
+    "operating/observing.md",
+    "operating/kubelets.md",
+    "operating/restarting.md",
+    "operating/upgrading.md",
+    "operating/backups.md",
+    "operating/audit.md",
+    "operating/clocks.md",
+];
+
 /// The guides that are not followed here, and what each needs.
 const LEFT_OUT: &[(&str, &str)] = &[
+    ("install.md", "the packages: see `tests/machines/check.sh`"),
+    ("tutorial.md", "nothing: it runs before these guides"),
+    ("troubleshooting.md", "a fault"),
+    ("reference/alarms.md", "a fault"),
+    ("reference/limits.md", "nothing: it has no blocks"),
+    ("operating/kubernetes-gitops.md", "Kubernetes: see `cargo xtask chart`"),
+    ("operating/kubernetes-regions.md", "Kubernetes: see `cargo xtask chart`"),
+    ("operating/kubernetes-failures.md", "Kubernetes: see `cargo xtask chart`"),
     ("operating/kubernetes-sync.md", "Kubernetes: see `roles.rs`"),
     ("operating/kubernetes-moving.md", "Kubernetes: see `moving.rs`"),
     ("operating/kubernetes.md", "Kubernetes: see `cargo xtask chart`"),
@@ -43,10 +79,10 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
     reader.must_run(&format!("export SSL_CERT_FILE={:?}", registry.ca()));
     act_as_node(reader, home, cluster);
 
-    for guide in guides() {
+    for &guide in FOLLOWED {
         let page = format!("docs/{guide}");
         reader.must_run("cd");
-        match guide.as_str() {
+        match guide {
             "pulling/docker.md" | "pulling/podman.md" => {
                 on_another_machine(&page, registry, &format!("pi config import {home:?}/builds.yaml"));
             }
@@ -101,17 +137,15 @@ fn checks_a_backup(step: &Step) -> bool {
     step.commands.contains("us.pibackup")
 }
 
-/// The pages in the index's tables of guides, without those that are [`LEFT_OUT`].
-fn guides() -> Vec<String> {
+#[test]
+fn each_guide_of_the_index_is_followed_or_has_a_reason_to_be_left_out() {
     let index = read("docs/README.md");
-    let rows = markdown::section(&index, "Guides").lines().filter(|line| line.starts_with("| ["));
-    let mut pages: Vec<_> = rows.filter_map(|row| Some(row.split_once("](")?.1.split_once(')')?.0)).collect();
+    let sections = ["The usual tasks", "Further guides"].map(|heading| markdown::section(&index, heading));
+    let links = sections.iter().flat_map(|text| text.split("](").skip(1));
+    let listed = BTreeSet::from_iter(links.filter_map(|link| link.split([')', '#']).next()));
 
-    for &(left_out, _) in LEFT_OUT {
-        let position = pages.iter().position(|page| *page == left_out);
-        pages.remove(position.unwrap_or_else(|| panic!("the index has no guide {left_out}")));
-    }
-    pages.into_iter().map(str::to_owned).collect()
+    let left_out = LEFT_OUT.iter().map(|(page, _)| page);
+    assert_eq!(listed, FOLLOWED.iter().chain(left_out).copied().collect());
 }
 
 /// Gives the reader the files, the monitoring port and the service of node 1.
