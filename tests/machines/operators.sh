@@ -97,10 +97,10 @@ follow keys-and-certificates.md 'Replacing the CA'
 give_ca
 ok "the machines bring a copy of keys from before both rotations up to date"
 
-on "$(commands backups.md 'A majority is lost' 1)" 1 2 3
+on "$(commands backups.md 'A majority is lost' 2)" 1 2 3
 on 'find /var/lib/pi-region -mindepth 1 -delete' 2
-on "$(commands backups.md 'A majority is lost' 2 3)" 1
-follow backups.md 'A majority is lost' 4 5
+on "$(commands backups.md 'A majority is lost' 4 6)" 1
+follow backups.md 'A majority is lost' 1 8
 shows 'node 3 was stopped'
 no_write_is_lost
 ok "one node recovers the region, and new nodes take the other machines"
@@ -126,7 +126,7 @@ succeeds deploy
 on 'cd /etc/pi-region; pi-region seal key-file own; tail -n 1 seal.keys >>own; chown pi-region: own; mv own seal.keys' 3
 fails deploy
 key_id=$(sed -n 's/.*lacks the seal key \([0-9a-f]*\),.*/\1/p' "$work/log")
-follow emergencies.md 'A node has a seal key'
+follow rare-cases.md 'A node has a seal key'
 follow sealing.md 'Rotate the key'
 
 on 'rm /etc/pi-region/seal.keys' 1 2 3

@@ -42,7 +42,7 @@ writes 1
 on "set +e; $(commands members.md 'Restore with unchanged' 2); systemctl is-active pi-region" 1 2 3
 fails on "$(commands members.md 'Restore with unchanged' 1 4)" 1
 shows "it holds a node's data"
-fails on "$(commands backups.md 'A majority is lost' 2 3)" 1
+fails on "$(commands backups.md 'A majority is lost' 4 6)" 1
 shows 'is locked'
 pulls 1 || fail "a second run has lost a write"
 on "$(commands members.md 'Restore with unchanged' 7); [ ! -e /var/lib/pi-region/.before-restore ]" 1 2 3

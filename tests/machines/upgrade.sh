@@ -32,10 +32,10 @@ follow production.md '1. '
 shows 'Service restarts being deferred' 'systemctl restart pi-region' 'systemctl restart pi-gateway'
 [ "$(server_pids 1 2 3 10)" = "$before" ] || fail "installing the packages has restarted a server"
 cd "$HOME/cluster"
-follow restarting.md 'Restart and upgrade'
+follow restarting.md 'Restart servers'
 shows "restarted: version $(version_in "$packages")$"
 [ "$(changed_pids "$before" 1 2 3 10)" = 5 ] || fail "a server was not restarted"
-follow restarting.md 'Finalize'
+follow upgrading.md 'Finalize'
 await_health
 ok "packages, a restart and finalizing upgrade the cluster"
 

@@ -137,7 +137,7 @@ fn saving_the_key_of_a_node_survives_failed_commands() {
     assert_survives(
         "rm $node/seal.keys; pi-region seal key-file $node/seal.keys; cp $node/seal.keys ~/own
         id=$(tail -n 1 ~/own | base64 -d | sha256sum | cut -c 1-16)",
-        &blocks(EMERGENCIES, "A node has a seal key"),
+        &blocks("docs/rare-cases.md", "A node has a seal key"),
         "ssh pi-region",
         "cmp ~/own keys/regions/*/retired-$id.keys; tail -n 1 $seal | grep -qxFf - $node/seal.keys",
     );
