@@ -125,6 +125,7 @@ pub(crate) fn better_message(error: &clap::Error) -> Option<String> {
             "unknown option --kubeconfig: that file is for Kubernetes. For Pi's configuration, use --config FILE"
                 .to_owned(),
         ),
+        // No pod is ever `Running`, so the common `status.phase!=Running` would delete every pod.
         ErrorKind::UnknownArgument if arg == "--field-selector" => Some(
             "unknown option --field-selector: only the verb get selects by field. Specify names, or select \
              by label with -l"

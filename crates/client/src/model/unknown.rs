@@ -1,6 +1,7 @@
 //! Decides what a reader does with a field of a configuration or credential file that it does not
 //! know: ignore it as a harmless addition of a later version, or refuse it. The rule is a promise
-//! to later versions, and is described in `docs/reference/files.md`.
+//! to later versions. In return, a later version must list a new field in [`REQUIRES`] if the field
+//! restricts access, selects the target of a command or affects TLS.
 //!
 //! No message quotes a value, or a name that does not look like the name of a field.
 
