@@ -20,6 +20,7 @@ pub mod credential;
 pub mod declared;
 pub mod jwt;
 pub mod oidc;
+pub mod pem;
 #[cfg(feature = "pki")]
 pub mod pki;
 pub mod tls;

@@ -8,6 +8,7 @@
 //! once their certificates are issued.
 
 mod description;
+mod trusted;
 
 use std::collections::BTreeSet;
 use std::fs::DirBuilder;
@@ -26,6 +27,7 @@ use webpki::KeyUsage;
 use zeroize::Zeroizing;
 
 pub use self::description::Description;
+pub use self::trusted::TrustedCas;
 use crate::tls::{Pair, PeerIdentity, dates, parse_name};
 
 /// The CA's certificate, to be given to every process.

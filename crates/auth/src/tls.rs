@@ -12,6 +12,7 @@
 //! CAs, reissue the certificates, then drop the old CA. A node can also be removed from its group.
 
 mod cas;
+mod chain;
 mod expiry;
 mod identity;
 mod material;
@@ -22,6 +23,7 @@ mod verify;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
+use pi_types::terminal::shell_path;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::ServerName;
@@ -35,7 +37,7 @@ pub use material::{Material, Pair, Paths, Reload};
 pub use pi_runtime::files;
 use verify::{ByName, Clients, Verifier};
 #[cfg(feature = "pki")]
-pub(crate) use {cas::id_of, identity::parse_name, material::dates};
+pub(crate) use {cas::id_of, chain::dates, identity::parse_name};
 
 const ALPN: &[u8] = b"h2";
 const NO_CA: Error = Error::NotConfigured("a CA certificate (ca)");
@@ -67,15 +69,23 @@ pub enum Error {
     /// A file cannot be read, or others can read it.
     #[error(transparent)]
     File(#[from] files::Error),
-    /// The file has no PEM block of this kind, or a broken one. The last field hints at a cause.
-    #[error("{0}: contains no valid PEM block of type {1}{2}")]
-    NoPem(PathBuf, &'static str, String),
+    /// The file has no PEM block of the expected type, or a broken one.
+    #[error(transparent)]
+    NoPem(#[from] crate::pem::Missing),
     /// rustls refuses the certificate or key.
     #[error("{0}: invalid certificate or key")]
     Unusable(PathBuf, #[source] rustls::Error),
     /// The key belongs to another certificate.
     #[error("the certificate {} does not match the key {}", .0.certificate.display(), .0.key.display())]
     KeyMismatch(Pair),
+    /// The key belongs to a later certificate of the chain.
+    #[error(
+        "{}: the server's own certificate must come first, before those of its CAs. Run `openssl pkcs12 -export \
+         -in {} -inkey {} -passout pass: | openssl pkcs12 -nokeys -passin pass: -out new.crt`, and use new.crt \
+         in its place",
+        .0.certificate.display(), shell_path(&.0.certificate), shell_path(&.0.key)
+    )]
+    LeafNotFirst(Pair),
     /// The certificate expired this many seconds ago.
     #[error("{0}: the certificate expired {1} s ago: issue a new one")]
     Expired(PathBuf, i64),

@@ -72,6 +72,7 @@ impl Certificates {
         let (unapplied, cas) = (pi_runtime::reload::unapplied(), self.nodes.cas());
         // Report one failure: that of the settings, else of `nodes`, else of `users`.
         let failure = unapplied.failure.or_else(|| self.nodes.failure());
+        let first = self.expiry().and_then(|expiry| self.all().find_map(|it| it.name_of(expiry)));
         Loaded {
             reload_failure: failure.or_else(|| self.users.as_ref()?.failure()).unwrap_or_default(),
             needs_restart: unapplied.needs_restart,
@@ -79,6 +80,7 @@ impl Certificates {
             // certificate. A node must trust one of the latter.
             trusted_cas: cas.trusted,
             signing_cas: cas.signing,
+            first_to_expire: first.unwrap_or_default(),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pi_net::Expiry;
-use pi_proto::admin::v1::{Alarm, StatusResponse};
+use pi_proto::admin::v1::{Alarm, Loaded, StatusResponse};
 use pi_proto::alarm::{Name, alarm};
 use pi_raft::NodeId;
 use pi_types::duration::span;
@@ -26,7 +26,7 @@ pub(crate) fn check_node(
     };
 
     expiry.is_near(now_ms).then(|| {
-        let text = text("node", &id.to_string(), end_ms.saturating_sub(now_ms));
+        let text = text("node", &id.to_string(), end_ms.saturating_sub(now_ms), status.loaded.as_ref());
         let command = format!("`pi-region cert node --region {region} --node-id {id} …`");
         alarm(Name::CertificateEnds, id, text, remedy(region.setup, &command))
     })
@@ -36,28 +36,33 @@ pub(crate) fn check_node(
 pub(crate) fn check_gateways(seen: &Inspection) -> Vec<Alarm> {
     let reports = seen.answering().flat_map(|(_, status)| &status.gateway_certificate_end_ms);
     let of_gateway = |(name, end_ms): (&String, &i64)| {
-        let text = text("gateway", name, end_ms.saturating_sub(seen.now_ms));
+        let mut gateways = seen.answering().flat_map(|(_, status)| &status.gateways);
+        let loaded = gateways.find(|it| it.name == *name).and_then(|it| it.loaded.as_ref());
+        let text = text("gateway", name, end_ms.saturating_sub(seen.now_ms), loaded);
         // A gateway reports only its earliest expiry, so the advice covers both its certificates.
         let of_cluster = remedy(seen.setup, &format!("`pi-region cert gateway --name {name} …`"));
         let advice = format!(
-            "{of_cluster}. If `tls.user_certificate` expires, first replace that file and `tls.user_key` with \
-             new ones from their own CA"
+            "{of_cluster}. If it is in `tls.user_certificate`, first get a new chain and key from their own CA, \
+             or remove a cross-signed root that no client needs"
         );
         alarm(Name::CertificateEnds, 0, text, advice)
     };
     reports.collect::<BTreeMap<_, _>>().into_iter().map(of_gateway).collect()
 }
 
-fn text(kind: &str, name: &str, left_ms: i64) -> String {
+fn text(kind: &str, name: &str, left_ms: i64, loaded: Option<&Loaded>) -> String {
     let when = if left_ms > 0 {
         format!("expires in {}", span(left_ms))
     } else {
         let ago = span(left_ms.saturating_neg());
-        format!("expired {ago} ago. New connections fail, and the {kind} would fail to restart")
+        format!("expired {ago} ago. New connections fail, and the {kind} may fail to restart")
     };
-    format!(
-        "a TLS certificate on {kind} {name} {when}. Check both the {kind} certificate and the CA certificate"
-    )
+    // Compatibility with 0.13.0: its servers do not name the certificate.
+    let which = match loaded.filter(|it| !it.first_to_expire.is_empty()) {
+        Some(loaded) => format!("It is {}", loaded.first_to_expire),
+        None => format!("Check both the {kind} certificate and the CA certificate"),
+    };
+    format!("a TLS certificate on {kind} {name} {when}. {which}")
 }
 
 fn remedy(setup: Setup, single_command: &str) -> String {

@@ -116,7 +116,7 @@ impl Connector {
             _ = material.poll();
         }
         let name = if self.by_name { server_name(address)? } else { peer_server_name() };
-        let stream = tls.connect(name, io).await.map_err(explain)?;
+        let stream = tls.connect(name, io).await.map_err(|error| explain(error, material))?;
         Ok(Stream::tls(TlsStream::Client(stream), remote.ok()))
     }
 
@@ -198,12 +198,15 @@ impl Mismatch {
 }
 
 /// Adds the likely misconfiguration to a handshake error.
-fn explain(error: io::Error) -> io::Error {
+fn explain(error: io::Error, material: &Material) -> io::Error {
     let Some(cause) = cause(&error) else {
         let is_closed = matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
         let hint = if is_closed { " (the server may have reached its connection limit)" } else { "" };
         return io::Error::new(error.kind(), format!("TLS connect error: {error}{hint}"));
     };
+    if let Some(text) = material.explain(cause) {
+        return io::Error::new(error.kind(), Refused(format!("TLS connect error: {text}")));
+    }
     let hint = match cause {
         rustls::Error::InvalidMessage(_) => " (the server may not use TLS)",
         rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer) => {

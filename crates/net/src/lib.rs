@@ -40,6 +40,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub use connect::{Connector, Mismatch};
 pub use listen::{Acceptor, incoming};
+pub use pi_auth::pem;
 pub use pi_auth::tls::{ClientAuth, Error, Expected, Expiry, Pair, Paths, PeerIdentity, ServerAuth};
 pub use refused::Refused;
 pub use socket::{Listener, Route, Socket};
@@ -85,10 +86,15 @@ impl Security {
         Connector::new(self.material(), servers)
     }
 
-    /// The earliest expiry of this process's certificate and its CAs.
+    /// The earliest expiry of this process's certificate, its chain and its CAs.
     pub fn expiry(&self) -> Option<Expiry> {
         let material = self.material()?;
         material.expiry().into_iter().chain(material.ca_expiry()).reduce(Expiry::earliest)
+    }
+
+    /// The subject and the file of the certificate or CA that ends with `expiry`.
+    pub fn name_of(&self, expiry: Expiry) -> Option<String> {
+        self.material()?.name_of(expiry)
     }
 
     /// The CAs that this process trusts, and those that signed its certificate.

@@ -29,6 +29,7 @@ pub async fn follow(security: Security, stop: Shutdown) -> Result<(), Infallible
 pub(crate) async fn follow_files(material: &Arc<Material>) {
     let mut failure = None;
     let mut warn_at_ms = 0;
+    warn_of_skipped(material);
     loop {
         if now_ms() >= warn_at_ms && warn_of_expiry(material) {
             warn_at_ms = now_ms() + DAY_MS;
@@ -44,6 +45,7 @@ pub(crate) async fn follow_files(material: &Arc<Material>) {
                 let valid_until = valid_until_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
                 let valid_until = valid_until.map(tracing::field::display);
                 tracing::info!(valid_until, valid_until_ms, "reloaded the TLS certificates");
+                warn_of_skipped(material);
             }
             Ok(Err(error)) => {
                 // Compare kinds, not texts: a text such as "expired 5 s ago" changes at every poll.
@@ -62,6 +64,12 @@ pub(crate) async fn next_poll() {
     _ = tokio::time::timeout(POLL_EVERY, pi_runtime::reload::requested()).await;
 }
 
+fn warn_of_skipped(material: &Material) {
+    if let Some(warning) = material.skipped() {
+        tracing::warn!("{warning}");
+    }
+}
+
 /// Logs each certificate that has expired or soon will. Returns whether there was one.
 fn warn_of_expiry(material: &Material) -> bool {
     let now_ms = now_ms();
@@ -69,11 +77,12 @@ fn warn_of_expiry(material: &Material) -> bool {
     for (what, expiry) in [("this process's certificate", material.expiry()), ("a CA", material.ca_expiry())]
     {
         let Some(expiry) = expiry.filter(|expiry| expiry.is_near(now_ms)) else { continue };
+        let name = material.name_of(expiry);
         let days_left = (expiry.end_ms - now_ms) / DAY_MS;
         if expiry.end_ms <= now_ms {
-            tracing::error!(what, "certificate has expired: new connections fail until it is replaced");
+            tracing::error!(what, name, "certificate has expired: new connections fail until it is replaced");
         } else {
-            tracing::warn!(what, %days_left, "certificate expires soon: issue a new one and replace the files");
+            tracing::warn!(what, name, %days_left, "certificate expires soon: issue a new one and replace the files");
         }
         warned = true;
     }

@@ -13,7 +13,8 @@ use crate::bounded;
 
 use crate::directory::parent_dir;
 
-const RULES_FILE: &str = ".gitignore";
+/// The file with the rules of a directory.
+pub const RULES_FILE: &str = ".gitignore";
 
 /// Why a file could end up in a commit.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +30,11 @@ pub fn keep_out(path: &Path) {
     if let Err(why) = ignore(path) {
         _ = writeln!(io::stderr(), "warning: {} holds a key, and {why}", path.display());
     }
+}
+
+/// Whether Git ignores the file at `path`. `None` if it cannot tell, as outside a repository.
+pub fn ignores(path: &Path) -> Option<bool> {
+    is_ignored(parent_dir(path), Path::new(path.file_name()?), &[]).ok()
 }
 
 /// Appends a rule to the `.gitignore` of `dir`, unless that has the same line.

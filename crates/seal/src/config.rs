@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::Windows;
 use crate::kms::key_file::KeyFile;
-use crate::kms::plugin::Plugin;
+use crate::kms::plugin::{Plugin, check_endpoint};
 use crate::kms::{self, Kms};
 
 /// How this node seals payloads: the `[seal]` section of its configuration. Every node of a region
@@ -122,6 +122,10 @@ impl Config {
         }
         if let (key, true) = unused {
             wrong(key, format!("KMS provider \"{name}\" does not support this setting; remove it"));
+        } else if let Some(found) = &self.endpoint
+            && let Err(why) = check_endpoint(found)
+        {
+            wrong("endpoint", format!("found {found:?}, but {why}. Expected {what}"));
         }
 
         let Self { timeout_ms: timeout, poll_ms: poll, poll_failing_ms: failing, .. } = *self;

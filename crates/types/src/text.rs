@@ -8,6 +8,9 @@ use zeroize::Zeroizing;
 
 use crate::document::{NON_BREAKING_SPACES, Text};
 
+/// How a block of a PEM file begins.
+pub const PEM_BEGIN: &str = "-----BEGIN ";
+
 /// Why bytes cannot be decoded. Each message is meant to follow a file's name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
@@ -56,6 +59,8 @@ pub fn read(bytes: &[u8]) -> Result<Text, NotText> {
 /// may be in any 8-bit encoding. Also removes the byte-order marks of files that were joined.
 pub fn ascii_format(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, NotText> {
     let text = match read(bytes) {
+        // A file that was joined from parts in ASCII and in UTF-16 can look like UTF-16.
+        _ if bytes.windows(PEM_BEGIN.len()).any(|it| it == PEM_BEGIN.as_bytes()) => None,
         Err(NotText::Utf8 { .. } | NotText::Control { .. }) => None,
         text => Some(text?),
     };

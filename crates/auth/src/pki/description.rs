@@ -27,8 +27,10 @@ pub struct Description {
 
 impl Description {
     /// Describes each valid certificate of a PEM text, in order.
-    pub fn all(pem: &str) -> impl Iterator<Item = Self> {
-        CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).filter_map(|der| Self::of(&der))
+    pub fn all(pem: &str) -> impl Iterator<Item = Self> + use<> {
+        let text = crate::pem::normalize(pem.as_bytes());
+        let blocks = CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok);
+        Vec::from_iter(blocks.filter_map(|der| Self::of(&der))).into_iter()
     }
 
     /// Describes the first valid certificate of a PEM text.

@@ -11,19 +11,25 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use pi_runtime::{causes, files, time};
-use pi_types::text::paste_hint;
 use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, RootCertStore};
-use x509_cert::der::Decode;
+use rustls::{CertificateError, OtherError, RootCertStore};
 use zeroize::Zeroize;
 
 use super::cas::{self, Cas};
+use super::chain::{self, Watched, dates};
 use super::{Error, Expiry, IdentityError, PROVIDER, PeerIdentity};
+use crate::pem;
+
+const WEAK_SIGNATURE: &str = "a certificate in the server's chain is signed with an unsupported algorithm, such \
+    as SHA-1. Its CA must sign it again, for example with `openssl x509 -in FILE -CA CA_FILE -CAkey CA_KEY \
+    -sha256 -days 365 -out new.crt`";
+const MARKED_AS_CA: &str = "the server's certificate is marked as a CA, as a self-signed one is by default. Get one \
+    from a CA, or create one that clients can trust with `openssl req -x509 -key KEY -subj /CN=HOST -addext \
+    subjectAltName=DNS:HOST -addext basicConstraints=CA:FALSE -days 365 -out new.crt`";
 
 /// The paths of the PEM files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,20 +101,23 @@ struct Loaded {
 }
 
 /// The trusted CAs, and rustls's verifiers for them.
-pub(super) struct Trust {
+pub(crate) struct Trust {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) clients: Arc<dyn ClientCertVerifier>,
     pub(super) servers: Arc<WebPkiServerVerifier>,
-    expiry: Expiry,
+    watched: Vec<Watched>,
     ids: Vec<u64>,
+    skipped: Option<String>,
 }
 
 /// This process's certificate.
 struct Local {
     key: Arc<CertifiedKey>,
     identity: Option<PeerIdentity>,
-    expiry: Expiry,
+    /// The certificate, and then the issuers that clients need.
+    watched: Vec<Watched>,
     signing_cas: Vec<u64>,
+    skipped: Option<String>,
 }
 
 /// A file's device, inode and size, then its mtime and ctime. Changes when the file is written or
@@ -126,7 +135,11 @@ impl Material {
 
     /// Takes authorities as PEM text, for clients whose configuration contains them.
     pub fn from_authorities(pem: &[u8]) -> Result<Arc<Self>, Error> {
-        let trust = Some(Trust::new(Path::new("certificate-authority-data"), pem)?);
+        Self::from_ca_file(Path::new("certificate-authority-data"), pem)
+    }
+
+    pub(crate) fn from_ca_file(path: &Path, pem: &[u8]) -> Result<Arc<Self>, Error> {
+        let trust = Some(Trust::new(path, pem)?);
         Ok(Arc::new(Self {
             current: ArcSwap::from_pointee(Loaded { trust, local: None }),
             ..Self::default()
@@ -171,17 +184,44 @@ impl Material {
 
     /// When this process's certificate expires, in milliseconds since 1970.
     pub fn not_after_ms(&self) -> Option<i64> {
-        self.expiry().map(|expiry| expiry.end_ms)
+        Some(self.current.load().local.as_ref()?.watched.first()?.expiry.end_ms)
     }
 
-    /// The expiry of this process's certificate.
+    /// The earliest expiry of this process's certificate and of the issuers that clients need.
     pub fn expiry(&self) -> Option<Expiry> {
-        self.current.load().local.as_ref().map(|local| local.expiry)
+        self.current.load().local.as_ref()?.watched.iter().map(|it| it.expiry).reduce(Expiry::earliest)
     }
 
     /// The earliest expiry of the CAs.
     pub fn ca_expiry(&self) -> Option<Expiry> {
-        self.current.load().trust.as_ref().map(|trust| trust.expiry)
+        self.trust()?.watched.iter().map(|it| it.expiry).reduce(Expiry::earliest)
+    }
+
+    /// The subject and the file of the certificate or CA that ends with `expiry`.
+    pub fn name_of(&self, expiry: Expiry) -> Option<String> {
+        let Loaded { trust, local } = &**self.current.load();
+        let mut all = local.iter().flat_map(|it| &it.watched).chain(trust.iter().flat_map(|it| &it.watched));
+        all.find(|it| it.expiry.end_ms == expiry.end_ms).map(|it| it.name.clone())
+    }
+
+    /// A warning if a part of the CA file or of the chain is [skipped](pem::skipped).
+    pub fn skipped(&self) -> Option<String> {
+        let Loaded { trust, local } = &**self.current.load();
+        trust.as_ref().and_then(|it| it.skipped.clone()).or_else(|| local.as_ref()?.skipped.clone())
+    }
+
+    /// Why a server's certificate was refused with `error`, if rustls's own text hides the cause.
+    pub fn explain(&self, error: &rustls::Error) -> Option<String> {
+        let rustls::Error::InvalidCertificate(fault) = error else { return None };
+        match fault {
+            CertificateError::UnknownIssuer => Some(format!("{error}, and {}", self.skipped()?)),
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. } => Some(WEAK_SIGNATURE.to_owned()),
+            CertificateError::Other(OtherError(other)) => {
+                let is_ca = matches!(other.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity));
+                is_ca.then(|| MARKED_AS_CA.to_owned())
+            }
+            _ => None,
+        }
     }
 
     /// The CAs that this process trusts, and those that signed its certificate.
@@ -193,7 +233,7 @@ impl Material {
         }
     }
 
-    pub(super) fn trust(&self) -> Option<Arc<Trust>> {
+    pub(crate) fn trust(&self) -> Option<Arc<Trust>> {
         self.current.load().trust.clone()
     }
 
@@ -212,21 +252,21 @@ impl fmt::Debug for Material {
 impl Trust {
     /// Skips the expired authorities of a bundle, because webpki does not check their dates.
     fn new(path: &Path, pem: &[u8]) -> Result<Arc<Self>, Error> {
-        let (mut roots, mut skipped) = (RootCertStore::empty(), None);
-        let mut expiry = Expiry { end_ms: i64::MAX, warn_ms: i64::MAX };
-        let mut ids = Vec::new();
-        for certificate in certificates(path, pem)? {
+        let (mut roots, mut outdated) = (RootCertStore::empty(), None);
+        let (mut watched, mut ids) = (Vec::new(), Vec::new());
+        for certificate in pem::certificates(path, pem)? {
             match check_dates(path, &certificate) {
-                Err(error @ (Error::Expired(..) | Error::NotYetValid(..))) => skipped = Some(error),
+                Err(error @ (Error::Expired(..) | Error::NotYetValid(..))) => outdated = Some(error),
                 checked => {
-                    expiry = expiry.earliest(checked?);
+                    checked?;
+                    watched.extend(Watched::of(path, &certificate));
                     ids.extend(cas::subject(&certificate));
                     roots.add(certificate).map_err(|error| Error::Unusable(path.into(), error))?;
                 }
             }
         }
         if roots.is_empty()
-            && let Some(error) = skipped
+            && let Some(error) = outdated
         {
             return Err(error);
         }
@@ -235,11 +275,11 @@ impl Trust {
         let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), PROVIDER.clone()).build();
         let unusable = |error| Error::Unusable(path.into(), rustls::Error::General(format!("{error}")));
         let (clients, servers) = (clients.map_err(unusable)?, servers.map_err(unusable)?);
-        Ok(Arc::new(Self { roots, clients, servers, expiry, ids }))
+        Ok(Arc::new(Self { roots, clients, servers, watched, ids, skipped: pem::skipped(path, pem) }))
     }
 
     /// Verifies issuer, dates and purpose of a server's certificate, but none of its names.
-    pub(super) fn verify_server_chain(
+    pub(crate) fn verify_server_chain(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -254,21 +294,29 @@ impl Trust {
 impl Local {
     fn load(pair: &Pair, trust: Option<&Trust>) -> Result<Self, Error> {
         let path = &pair.certificate;
-        let chain = certificates(path, &files::read_public(path)?)?;
+        let bytes = files::read_public(path)?;
+        let chain = pem::certificates(path, &bytes)?;
         let (leaf, intermediates) = chain.split_first().expect("`certificates` returns at least one");
-        let expiry = check_dates(path, leaf)?;
+        check_dates(path, leaf)?;
         let identity = match PeerIdentity::from_certificate(leaf) {
             Err(IdentityError::None) => None,
             identity => Some(identity.map_err(|error| Error::Identity(path.clone(), error))?),
         };
-        let pem = files::read_private(&pair.key)?;
-        let mut der = PrivateKeyDer::from_pem_slice(&pem)
-            .map_err(|_| Error::NoPem(pair.key.clone(), "PRIVATE KEY", paste_hint(&*pem)))?;
+        let mut der = pem::private_key(&pair.key, &files::read_private(&pair.key)?)?;
         let signing = PROVIDER.key_provider.load_private_key(der.clone_key());
         der.zeroize();
         let signing = signing.map_err(|error| Error::Unusable(pair.key.clone(), error))?;
-        let key = CertifiedKey::new(chain.clone(), signing);
-        key.keys_match().map_err(|_| Error::KeyMismatch(pair.clone()))?;
+
+        let has_key = |it: &CertificateDer<'static>| {
+            CertifiedKey::new(vec![it.clone()], signing.clone()).keys_match().is_ok()
+        };
+        let key = CertifiedKey::new(chain.clone(), signing.clone());
+        key.keys_match().map_err(|error| match error {
+            _ if intermediates.iter().any(has_key) => Error::LeafNotFirst(pair.clone()),
+            rustls::Error::InconsistentKeys(_) => Error::KeyMismatch(pair.clone()),
+            _ => Error::Unusable(path.clone(), error),
+        })?;
+
         // Reports a wrong issuer before peers do. The certificate may be valid only for clients.
         if let Some(trust) = trust
             && let Err(error) = trust.verify_server_chain(leaf, intermediates, UnixTime::now())
@@ -277,32 +325,21 @@ impl Local {
             return Err(Error::NotOfCa(path.clone(), error));
         }
         let signing_cas = chain.iter().filter_map(cas::issuer).collect();
-        Ok(Self { key: Arc::new(key), identity, expiry, signing_cas })
+        // The CAs have just accepted the chain, so its expired certificates are not needed.
+        let now_ms = time::now_ms();
+        let mut watched = chain::needed(path, &chain, now_ms);
+        watched.retain(|it| trust.is_none() || now_ms <= it.expiry.end_ms);
+        Ok(Self { key: Arc::new(key), identity, watched, signing_cas, skipped: pem::skipped(path, &bytes) })
     }
 }
 
-/// Checks that a certificate is valid now, and returns when it expires.
-fn check_dates(path: &Path, certificate: &CertificateDer<'_>) -> Result<Expiry, Error> {
+/// Checks that a certificate is valid now.
+fn check_dates(path: &Path, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let (path, now_ms) = (path.to_owned(), time::now_ms());
     match dates(certificate) {
         None => Err(Error::Unusable(path, CertificateError::BadEncoding.into())),
         Some((_, end_ms)) if now_ms > end_ms => Err(Error::Expired(path, (now_ms - end_ms) / 1_000)),
         Some((from_ms, _)) if now_ms < from_ms => Err(Error::NotYetValid(path, (from_ms - now_ms) / 1_000)),
-        Some((from_ms, end_ms)) => Ok(Expiry::of(from_ms, end_ms)),
+        Some(_) => Ok(()),
     }
-}
-
-/// When a certificate becomes valid and when it expires, in milliseconds since 1970.
-pub(crate) fn dates(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
-    let parsed = x509_cert::Certificate::from_der(certificate).ok()?;
-    let validity = parsed.tbs_certificate().validity();
-    let ms = |time: x509_cert::time::Time| i64::try_from(time.to_unix_duration().as_millis()).ok();
-    ms(validity.not_before).zip(ms(validity.not_after))
-}
-
-fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    all.ok()
-        .filter(|all| !all.is_empty())
-        .ok_or_else(|| Error::NoPem(path.into(), "CERTIFICATE", paste_hint(pem)))
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use pi_auth::pki::TrustedCas;
 use pi_client::EntryKind;
 use pi_client::config::{Cluster, NamedCluster, NamedContext, NamedUser};
 use pi_client::settings::{Authority, given};
@@ -369,6 +370,10 @@ fn add_cluster(
     };
 
     let authority = pem(&new.cluster)?;
+    let origin = Path::new("the imported CA file");
+    if let Some(warning) = authority.as_ref().and_then(|bytes| pi_auth::pem::skipped(origin, bytes)) {
+        cx.warn(&warning);
+    }
     let is_same = |present: &Cluster| {
         let names = (&present.cluster_name, &new.cluster.cluster_name);
         present.server == new.cluster.server
@@ -411,6 +416,12 @@ fn set_cluster(config: &mut Config, name: &str, cx: &Context) -> Result<String> 
     // Store an absolute path, because later commands run in other directories.
     let absolute = |file: &Path| file.canonicalize().map_err(unreadable(file.display()));
     let certificate_authority = cx.global.certificate_authority.as_deref().map(absolute).transpose()?;
+    if let Some(file) = &certificate_authority {
+        match TrustedCas::read(file) {
+            Ok(cas) => cas.material().skipped().into_iter().for_each(|warning| cx.warn(&warning)),
+            Err(error) => cx.warn(&pi_runtime::causes::text(&error)),
+        }
+    }
     if is_new {
         config.name_only_cluster();
     }

@@ -240,8 +240,7 @@ pub(super) async fn connection(session: &Session) -> Result<Connection> {
         Authority::None => None,
         Authority::File(file) => {
             let bytes = pi_runtime::files::read(file).map_err(unreadable(file.display()))?;
-            let pem = pi_runtime::files::decode(file, &bytes);
-            Some(pem.map_err(|error| Failure::local(error.to_string()))?.to_vec())
+            Some(pi_auth::pem::normalize(&bytes).as_bytes().to_vec())
         }
         Authority::Pem(pem) => Some(pem.clone()),
     };

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
+use pi_auth::pem;
 use pi_registry::{
     Check, Checked, Connections, Offer, Options, Refused, Settings, TokenServers, Wanted, advice, reference,
     status,
@@ -138,8 +139,8 @@ fn require_a_test(mut checks: Vec<Result<Verified>>, name: &str) -> Vec<Result<V
     checks
 }
 
-fn connections(args: &RegistryArgs, timeout: Duration) -> Result<Connections> {
-    let ca = args.registry_ca.as_deref().map(certificates).transpose()?;
+fn connections(args: &RegistryArgs, timeout: Duration, cx: &Context) -> Result<Connections> {
+    let ca = args.registry_ca.as_deref().map(|path| certificates(path, cx)).transpose()?;
     let hosts = args.token_servers.clone();
     let connections = Connections::new(Settings {
         agent: "pi",
@@ -162,15 +163,13 @@ fn connections(args: &RegistryArgs, timeout: Duration) -> Result<Connections> {
     })
 }
 
-fn certificates(path: &Path) -> Result<Vec<u8>> {
-    let pem = pi_runtime::files::decode(path, &context::read_file(path, CA_BYTES_MAX)?)
-        .map_err(|error| Failure::local(format!("--registry-ca: {error}")))?
-        .to_vec();
-    if !String::from_utf8_lossy(&pem).contains("BEGIN CERTIFICATE") {
-        let path = path.display();
-        return Err(Failure::local(format!("--registry-ca: {path} contains no PEM certificate")));
+fn certificates(path: &Path, cx: &Context) -> Result<Vec<u8>> {
+    let bytes = context::read_file(path, CA_BYTES_MAX)?;
+    pem::certificates(path, &bytes).map_err(|error| Failure::local(format!("--registry-ca: {error}")))?;
+    if let Some(warning) = pem::skipped(path, &bytes) {
+        cx.warn(&warning);
     }
-    Ok(pem)
+    Ok(pem::normalize(&bytes).as_bytes().to_vec())
 }
 
 fn parse_image(text: &str, option: &str) -> Result<Image> {
@@ -201,7 +200,7 @@ impl Verifier {
     ) -> Result<Verifier> {
         let image = image.map(|text| parse_image(text, image_option)).transpose()?;
         let timeout = cx.global.request_timeout.unwrap_or(TIMEOUT);
-        Ok(Verifier { connections: connections(args, timeout)?, image, image_option, timeout })
+        Ok(Verifier { connections: connections(args, timeout, cx)?, image, image_option, timeout })
     }
 
     pub(super) fn image(&self) -> Option<&Image> {

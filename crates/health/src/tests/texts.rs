@@ -118,6 +118,7 @@ fn a_gateway_that_reports_to_every_node_gets_each_alarm_once() {
         needs_restart: vec!["listen".into()],
         trusted_cas: vec![7],
         signing_cas: vec![8],
+        ..Loaded::default()
     };
     let gateway = GatewayReport { name: "a".into(), loaded: Some(loaded) };
     let mut seen = loaded::changed(|_| {});

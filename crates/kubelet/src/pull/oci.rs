@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use pi_auth::pem;
 use pi_registry::{Connections, Options, Refused, Session, Settings, TokenServers};
 use pi_types::TenantId;
 use pi_types::docker_config::Entry;
@@ -67,9 +68,10 @@ impl Oci {
             let bytes = pi_runtime::files::read(path).with_context(|| {
                 format!("configuration key `pull.registry_ca`: cannot read {}", path.display())
             })?;
-            let pem =
-                pi_runtime::files::decode(path, &bytes).context("configuration key `pull.registry_ca`")?;
-            anyhow::Ok(pem.to_vec())
+            if let Some(warning) = pem::skipped(path, &bytes) {
+                tracing::warn!("{warning}");
+            }
+            anyhow::Ok(pem::normalize(&bytes).as_bytes().to_vec())
         };
         let connections = Connections::new(Settings {
             agent: "pi-kubelet",

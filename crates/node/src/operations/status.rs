@@ -77,12 +77,14 @@ impl Operations {
 
     /// The node's CAs, and the result of its last configuration reload.
     fn loaded(&self) -> Loaded {
-        let (unapplied, cas) = (pi_runtime::reload::unapplied(), self.local.security.cas());
+        let security = &self.local.security;
+        let (unapplied, cas) = (pi_runtime::reload::unapplied(), security.cas());
         Loaded {
             reload_failure: unapplied.failure.unwrap_or_default(),
             needs_restart: unapplied.needs_restart,
             trusted_cas: cas.trusted,
             signing_cas: cas.signing,
+            first_to_expire: security.expiry().and_then(|it| security.name_of(it)).unwrap_or_default(),
         }
     }
 

@@ -5,6 +5,8 @@
 //! file and the directories `keys` and `formed` (the existing regions). A rerun changes no byte.
 //! Only `edit.rs` and `operator.rs` may ask the regions, to correct those directories.
 
+mod public;
+
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
@@ -160,7 +162,7 @@ impl<'a> Directory<'a> {
         let formatted: Vec<_> =
             options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
         if let Some(from) = options.import {
-            ignore_in_git(file, &cluster)?;
+            ignore_in_git(file, &cluster)?.iter().for_each(|line| errln!("{line}"));
             let needs = import::Needs { sealed_by_file: &sealed_by_file, ca_key: options.ca_key };
             import::run(from, &cluster, &keys, &needs)?;
         }
@@ -177,16 +179,13 @@ impl<'a> Directory<'a> {
     /// Completes the keys, and writes all other files. Returns one line for each change.
     pub(super) fn generate(&self, options: &Options<'_>) -> Result<String> {
         let Self { file, cluster, keys, sealed_by_file } = self;
-        if options.preview.is_none() {
-            ignore_in_git(file, cluster)?;
-        }
+        let changes = if options.preview.is_none() { ignore_in_git(file, cluster)? } else { Vec::new() };
         if options.creates_keys {
             keys.create_cluster(&cluster.name)?;
         }
         let certificates = Certificates::open(cluster, keys, options.ca_key, options.renews_all)?;
 
-        let mut output =
-            Output { dir: options.preview.unwrap_or(self.dir()).to_owned(), changes: Vec::new() };
+        let mut output = Output { dir: options.preview.unwrap_or(self.dir()).to_owned(), changes };
         self.review_operator(options, &certificates.trusted, &mut output)?;
 
         // Create seal keys first. If a run stops after recording a node, no later run creates them.
@@ -219,7 +218,7 @@ impl<'a> Directory<'a> {
             clients::write_prometheus(&mut output, cluster, &certificates.trusted, scraper.as_ref())?;
         }
         clients::write_pi_config(&mut output, cluster, keys, &certificates.trusted)?;
-        for warning in certificates.warnings() {
+        for warning in certificates.warnings().into_iter().chain(public::warnings(file, cluster)) {
             errln!("warning: {warning}");
         }
         Ok(certificates.issued.iter().chain(&output.changes).map(|line| format!("{line}\n")).collect())
@@ -475,9 +474,13 @@ fn write_hosts(output: &mut Output, bundles: Vec<Bundle>) -> Result<()> {
 }
 
 /// Adds the keys to `.gitignore`, because they lie next to the cluster file, which belongs in Git.
-fn ignore_in_git(file: &Path, cluster: &Cluster) -> Result<()> {
+/// Returns a line for each rule that an existing `.gitignore` has gained.
+fn ignore_in_git(file: &Path, cluster: &Cluster) -> Result<Vec<String>> {
+    let (dir, rules) = (files::parent_dir(file), file.with_file_name(git::RULES_FILE));
+    let read = || files::read(&rules).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let before = read();
+
     // Add the rules even outside a repository, because one may be created later.
-    let dir = files::parent_dir(file);
     for rule in IGNORED {
         git::add_rule(dir, rule)?;
     }
@@ -489,5 +492,8 @@ fn ignore_in_git(file: &Path, cluster: &Cluster) -> Result<()> {
         }
         git::keep_out(&file.with_file_name(path));
     }
-    Ok(())
+
+    let Ok(before) = before else { return Ok(Vec::new()) };
+    let report = |rule| format!("Added the rule `{rule}` to {}", rules.display());
+    Ok(read()?.lines().skip(before.lines().count()).map(report).collect())
 }

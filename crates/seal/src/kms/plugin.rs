@@ -126,7 +126,8 @@ impl Kms for Plugin {
     }
 }
 
-fn check_endpoint(endpoint: &str) -> Result<(), &'static str> {
+/// Returns the cause if `endpoint` is no address of a plugin.
+pub(crate) fn check_endpoint(endpoint: &str) -> Result<(), &'static str> {
     match endpoint.strip_prefix("unix://") {
         None => Err("the address is not a Unix socket"),
         Some(path) if path.starts_with("/@") || path.starts_with('@') => {

@@ -41,6 +41,9 @@ fn fields_that_contradict_each_other_are_named() {
         ("path", Config { path: Some("k".into()), ..plugin() }),
         ("endpoint", Config { endpoint: None, ..plugin() }),
         ("endpoint", Config { endpoint: Some("unix:///k".into()), ..file() }),
+        ("endpoint", Config::kms_v2("http://localhost")),
+        ("endpoint", Config::kms_v2("/run/kms.sock")),
+        ("endpoint", Config::kms_v2("unix:///@kms")),
         ("timeout_ms", Config { timeout_ms: 0, ..plugin() }),
         ("poll_ms", Config { poll_ms: 0, ..file() }),
         ("poll_failing_ms", Config { poll_failing_ms: 0, ..file() }),
@@ -79,7 +82,6 @@ async fn the_configured_provider_is_opened() {
     let kms = Config::kms_v2("unix:///nowhere/kms.sock").open().unwrap();
     assert_eq!(kms.name(), "kms-v2");
     assert!(kms.status().await.is_err());
-    assert!(matches!(Config::kms_v2("http://localhost").open(), Err(OpenError::Kms(_))));
 }
 
 #[test]

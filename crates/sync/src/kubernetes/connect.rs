@@ -11,12 +11,11 @@ use http::{HeaderValue, Response, Uri};
 use kube::client::{AuthError, ClientBuilder, DynBody, RustlsTlsError};
 use kube::config::{AuthInfo, Cluster, ExecConfig, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
+use pi_net::pem;
 use pi_runtime::proxy::{self, Protocol, Proxy};
-use pi_runtime::{causes, files, host};
+use pi_runtime::{causes, errln, files, host};
 use pi_types::terminal::shell_path;
 use pi_types::text::paste_hint;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use tower::util::MapResponseLayer;
 
 use super::{Pause, REQUEST_TIMEOUT, listed};
@@ -226,12 +225,12 @@ fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
         (None, None) => return Ok(None),
     };
 
-    let pem = pi_types::text::ascii_format(&pem).map_err(|why| format!("certificate-authority: {why}"))?;
-    let certificates = CertificateDer::pem_slice_iter(&pem).map(|parsed| parsed.map(|der| der.to_vec()));
-    match certificates.collect::<Result<Vec<_>, _>>() {
-        Ok(certificates) if !certificates.is_empty() => Ok(Some(certificates)),
-        _ => Err(format!("certificate-authority does not contain a PEM certificate{}", paste_hint(&*pem))),
+    let path = Path::new(file.filter(|_| data.is_none()).unwrap_or("certificate-authority-data"));
+    let certificates = pem::certificates(path, &pem).map_err(|error| error.to_string())?;
+    if let Some(warning) = pem::skipped(path, &pem) {
+        errln!("warning: {warning}");
     }
+    Ok(Some(certificates.iter().map(|der| der.to_vec()).collect()))
 }
 
 fn unreadable(path: &Path, cause: &KubeconfigError) -> String {

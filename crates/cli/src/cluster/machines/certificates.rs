@@ -8,15 +8,58 @@
 
 use std::path::Path;
 
-use pi_auth::pki::Description;
+use pi_auth::pki::{Description, TrustedCas};
+use pi_auth::tls::Error;
+use pi_client::settings::{Authority, Settings, Side};
 use pi_cluster_file::{Gateway, layout};
+use pi_runtime::causes;
 
 use crate::cluster::file::{ClusterFile, read_pem};
+use crate::config;
+use crate::context::Context;
+use crate::failure::{Failure, Result};
 
 impl ClusterFile<'_> {
     /// The CAs that the cluster's servers trust, in PEM.
     pub(super) fn cas(&self) -> String {
         read_pem(&self.keys().ca().certificate)
+    }
+
+    /// Those CAs, to verify a server. `None` if none is valid.
+    pub(super) fn own_cas(&self) -> Option<TrustedCas> {
+        TrustedCas::read(&self.keys().ca().certificate).ok()
+    }
+
+    /// The settings of `pi` that stand in for those of all clients.
+    pub(super) fn client_settings(&self, cx: &Context) -> Option<Settings> {
+        // Without CAs in `keys`, even the default configuration is better than none.
+        let uses_config = Self::is_configured(cx) || self.cas().is_empty();
+        config::settings(Side::Operator, cx).ok().filter(|_| uses_config)
+    }
+
+    /// The CAs in the configuration of `pi`, or else the cluster's. `None` if none is valid. Fails
+    /// if the configured CA file cannot be read, because no gateway could be checked.
+    pub(in crate::cluster) fn trusted_cas(&self, cx: &Context) -> Result<Option<TrustedCas>> {
+        let settings = self.client_settings(cx);
+        let read = match settings.as_ref().and_then(|settings| settings.authority().ok()) {
+            Some(Authority::File(path)) => TrustedCas::read(path),
+            Some(Authority::Pem(pem)) => {
+                return Ok(TrustedCas::new(Path::new("certificate-authority-data"), pem).ok());
+            }
+            Some(Authority::None) | None => return Ok(self.own_cas()),
+        };
+        match read {
+            // The command may be replacing an expired CA.
+            Err(Error::Expired(..) | Error::NotYetValid(..)) => Ok(None),
+            Err(error) if Self::is_configured(cx) => Err(Failure::local(format!(
+                "cannot use the CA file in the configuration of `pi`: {}\nCorrect the file, or choose another \
+                 with `pi config set-cluster {} --certificate-authority FILE --config {}`",
+                causes::text(&error),
+                self.cluster.name,
+                pi_types::terminal::shell_path(&config::path(cx).unwrap_or_default())
+            ))),
+            read => Ok(read.ok()),
+        }
     }
 
     /// A gateway's certificate from the cluster's CA, in PEM.
@@ -25,13 +68,13 @@ impl ClusterFile<'_> {
     }
 
     /// The value of a gateway's `tls.user_certificate`.
-    pub(super) fn user_certificate_path<'s>(&'s self, gateway: &'s Gateway) -> Option<&'s str> {
+    pub(in crate::cluster) fn user_certificate_path<'s>(&'s self, gateway: &'s Gateway) -> Option<&'s str> {
         let settings = [&gateway.settings, &self.cluster.gateway_settings];
         settings.into_iter().find_map(|settings| settings.get("tls")?.get("user_certificate")?.as_str())
     }
 
     /// That certificate with its chain, in PEM. Empty if it lies only on the gateway's machine.
-    pub(super) fn user_certificate(&self, gateway: &Gateway) -> String {
+    pub(in crate::cluster) fn user_certificate(&self, gateway: &Gateway) -> String {
         let path = self.user_certificate_path(gateway).filter(|path| Path::new(path).is_relative());
         path.map(|path| read_pem(&self.beside(path))).unwrap_or_default()
     }

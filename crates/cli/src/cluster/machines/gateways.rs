@@ -73,7 +73,7 @@ impl<'a> Gateways<'a> {
             cx.warn_once(&format!(
                 "the gateways are checked only under their own names, because their public certificate cannot be \
                  verified: {}",
-                trust::explain(&trust::UNKNOWN_ISSUER)
+                gateways.probe.explain_unknown_issuer()
             ));
         }
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use pi_auth::Token;
 use pi_auth::oidc::{KeySet, keys_url};
+use pi_auth::{Token, pem};
 use pi_net::https::{Get, Url};
 use pi_raft::Threads;
 use pi_runtime::config::{Problem, Problems};
@@ -120,12 +120,12 @@ fn read_keys(file: &Path) -> Result<(KeySet, String)> {
 }
 
 fn read_ca(file: &Path) -> Result<Vec<u8>> {
-    let bytes = read(file, CA_BYTES_MAX)?.to_vec();
-    // The comments of a bundle may be in any encoding.
-    let pem = pi_types::text::read(&bytes).map_or(bytes, |text| text.as_bytes().to_vec());
-    let has_certificate = String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----");
-    ensure!(has_certificate, "{} contains no certificate in PEM format{}", file.display(), paste_hint(&pem));
-    Ok(pem)
+    let bytes = read(file, CA_BYTES_MAX)?;
+    pem::certificates(file, &bytes)?;
+    if let Some(warning) = pem::skipped(file, &bytes) {
+        tracing::warn!("{warning}");
+    }
+    Ok(pem::normalize(&bytes).as_bytes().to_vec())
 }
 
 fn read_token(file: &Path) -> Result<Token> {

@@ -6,13 +6,13 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
+use pi_auth::pem;
 use pi_auth::pki::{Description, Validity};
 use toml::Table;
 
 use super::{LATEST, Plan};
 use crate::setup::bundle::setting;
 use crate::setup::certificates::{date, lost_names};
-use crate::setup::disk;
 
 /// The setting for the cluster's CAs.
 const CAS: &str = "tls.ca";
@@ -143,7 +143,7 @@ impl Plan<'_> {
 
     /// The text that the installed configuration names in `key`. Empty if it cannot be read.
     fn installed_pem(&self, key: &str) -> String {
-        self.installed_path(key).and_then(|path| disk::read(path).ok()).unwrap_or_default()
+        self.installed_path(key).and_then(|path| pem::read(path).ok()).unwrap_or_default()
     }
 
     /// The text that the new configuration names in `key`. Empty unless the machine's file has it.
@@ -159,7 +159,7 @@ impl Plan<'_> {
 
     /// Also finds a certificate that the cluster file names by its absolute path on this machine.
     fn new_certificate(&self, key: &str) -> Option<Description> {
-        let on_machine = || Description::first(&disk::read(path_in(&self.config, key)?).ok()?);
+        let on_machine = || Description::first(&pem::read(path_in(&self.config, key)?).ok()?);
         Description::first(self.shipped_pem(key)).or_else(on_machine)
     }
 }

@@ -19,7 +19,6 @@ use http::header::AUTHORIZATION;
 use hyper_util::rt::TokioIo;
 use pi_auth::{Token, bearer};
 use pi_client::admin::{InspectRegionRequest, InspectRegionResponse};
-use pi_client::settings::{Authority, Side};
 use pi_cluster_file::gateways::{GatewayState, State};
 use pi_cluster_file::{Gateway, Host};
 use pi_net::PeerIdentity;
@@ -38,8 +37,7 @@ use tonic::{Extensions, Request};
 use self::rules::{Certificates, ProbeError, Verdict};
 use super::super::dial::{self, Connection};
 use super::trust::{self, Trust};
-use crate::cluster::file::{ClusterFile, read_pem};
-use crate::config;
+use crate::cluster::file::ClusterFile;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -69,22 +67,20 @@ impl<'a> Probe<'a> {
     /// Trusts the CAs in the configuration of `pi`. If that does not exist yet, or names no CA, it
     /// trusts the cluster's CAs from the directory `keys`.
     pub(super) fn new(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
-        // Without CAs in `keys`, even the default configuration is better than none.
-        let uses_config = ClusterFile::is_configured(cx) || file.cas().is_empty();
-        let settings = config::settings(Side::Operator, cx).ok().filter(|_| uses_config);
-        let pem = match settings.as_ref().and_then(|settings| settings.authority().ok()) {
-            Some(Authority::File(path)) => read_pem(path),
-            Some(Authority::Pem(pem)) => String::from_utf8_lossy(pem).into_owned(),
-            Some(Authority::None) | None => file.cas(),
-        };
-
+        let settings = file.client_settings(cx);
         let servers = settings.iter().flat_map(|settings| settings.endpoints().unwrap_or_default());
         let configured =
             servers.filter_map(|server| without_port(server.trim_start_matches("https://")).parse().ok());
         let shared =
             configured.filter(|name| file.cluster.gateways.iter().all(|gateway| gateway.host != *name));
         let shared_names = file.cluster.gateway_names.iter().cloned().chain(shared).collect();
-        Self { file, trust: Trust::new(pem, "h2"), shared_names }
+        let trust = file.trusted_cas(cx).ok().flatten().and_then(|cas| Trust::new(cas, "h2"));
+        Self { file, trust, shared_names }
+    }
+
+    /// The likely causes of a certificate's unknown issuer.
+    pub(super) fn explain_unknown_issuer(&self) -> String {
+        self.trust.as_ref().map(|trust| trust.cas.explain(&trust::UNKNOWN_ISSUER)).unwrap_or_default()
     }
 
     /// Refuses a `tls.user_certificate` that the gateway's present clients would not accept. It
@@ -159,7 +155,7 @@ impl<'a> Probe<'a> {
         // a name that gets the gateway's own. A wrong name is no fault here: the name is from the
         // local file, which the gateway may load only at its next restart.
         let mut has_old_certificate = false;
-        if let Some(name) = certificates.public_name().filter(|_| trust.has_external_ca()) {
+        if let Some(name) = certificates.public_name().filter(|_| trust.cas.has_external_ca()) {
             match self.handshake(trust, gateway, &name).await {
                 Ok(stream) => has_old_certificate = certificates.is_old(presented(&stream)),
                 Err(ProbeError::WrongName(_)) => {}
@@ -259,7 +255,9 @@ impl<'a> Probe<'a> {
         let connection = connection.map_err(|error| ProbeError::of_dial(&address, &error))?;
 
         match timeout(ANSWER_TIMEOUT, trust.handshake(connection, name)).await {
-            Ok(done) => done.map_err(|error| ProbeError::of_tls(name, &error)),
+            Ok(done) => {
+                done.map_err(|error| ProbeError::of_tls(name, &error, |fault| trust.cas.explain(fault)))
+            }
             Err(_) => Err(no_response()),
         }
     }

@@ -1,19 +1,18 @@
 //! Checks a server's certificate as a client with certain CAs would. `pi cluster deploy`, `restart`
-//! and `restore` use this to find out whether clients accept a gateway's certificate, both on a
-//! connection and in a file that is not installed yet. `restore` also connects to old nodes with
-//! it.
+//! and `restore` use this to find out whether clients accept a gateway's certificate on a
+//! connection. [`TrustedCas`] judges a file that is not installed yet. `restore` also connects to
+//! old nodes with this.
 
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use pi_auth::pki::Description;
-use pi_auth::tls::{self, Material, ServerAuth};
+use pi_auth::pem;
+use pi_auth::pki::TrustedCas;
+use pi_auth::tls::{self, ServerAuth};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -26,16 +25,15 @@ pub(super) const UNKNOWN_ISSUER: rustls::Error =
 /// The CAs that a client trusts.
 pub(crate) struct Trust {
     config: Arc<ClientConfig>,
-    pem: String,
+    pub(super) cas: TrustedCas,
 }
 
 impl Trust {
-    /// `protocol` is the one that the client offers in the handshake. `None` without a valid CA.
-    pub(crate) fn new(pem: String, protocol: &str) -> Option<Self> {
-        let material = Material::from_authorities(pem.as_bytes()).ok()?;
-        let mut config = Arc::unwrap_or_clone(tls::client_config(&material, ServerAuth::Name).ok()?);
+    /// `protocol` is the one that the client offers in the handshake.
+    pub(crate) fn new(cas: TrustedCas, protocol: &str) -> Option<Self> {
+        let mut config = Arc::unwrap_or_clone(tls::client_config(cas.material(), ServerAuth::Name).ok()?);
         config.alpn_protocols = vec![protocol.into()];
-        Some(Self { config: config.into(), pem })
+        Some(Self { config: config.into(), cas })
     }
 
     /// Completes the handshake of a client that has dialled `name`.
@@ -55,32 +53,16 @@ impl Trust {
         let mut config = ClientConfig::clone(&self.config);
         config.dangerous().set_certificate_verifier(recorder.clone());
 
-        _ = Self { config: config.into(), pem: String::new() }.handshake(connection, name).await;
+        _ = Self { config: config.into(), cas: self.cas.clone() }.handshake(connection, name).await;
         recorder.chain.get().cloned().unwrap_or_default()
-    }
-
-    /// Whether a CA is trusted that `pi-region` has not created, such as a public one. The
-    /// cluster's own CAs have a name that starts with `pi://`.
-    pub(super) fn has_external_ca(&self) -> bool {
-        Description::all(&self.pem).any(|ca| !ca.names.iter().any(|name| name.starts_with("pi://")))
     }
 
     /// Whether a chain leads to no trusted CA, and has not expired. `BadSignature` counts too:
     /// rustls returns it if a trusted CA has the issuer's name, but another key.
     pub(super) fn has_unknown_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
-        self.verify(chain)
+        self.cas
+            .verify(chain)
             .is_err_and(|it| it == UNKNOWN_ISSUER || it == CertificateError::BadSignature.into())
-    }
-
-    /// Verifies the issuers, the dates and the purpose of a certificate, but not its names.
-    pub(super) fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
-        let Some((leaf, intermediates)) = chain.split_first() else { return Ok(()) };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates(&self.pem));
-
-        let leaf = ParsedCertificate::try_from(leaf)?;
-        let algorithms = self.config.crypto_provider().signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, intermediates, UnixTime::now(), algorithms)
     }
 }
 
@@ -135,31 +117,12 @@ pub(super) fn bytes_of(chain: &[CertificateDer<'_>]) -> Vec<u8> {
 }
 
 /// The certificates of a PEM text, in order.
-pub(super) fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).collect()
-}
-
-/// Whether the first certificate of a PEM text is for `name`.
-pub(super) fn has_name(pem: &str, name: &str) -> bool {
-    let chain = certificates(pem);
-    let leaf = chain.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
-    leaf.zip(ServerName::try_from(name).ok())
-        .is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
+pub(super) fn certificates(text: &str) -> Vec<CertificateDer<'static>> {
+    pem::certificates(Path::new(""), text.as_bytes()).unwrap_or_default()
 }
 
 /// Whether the certificate is valid, but not for the dialled name.
 pub(super) fn is_for_other_names(error: &rustls::Error) -> bool {
     use CertificateError::{NotValidForName, NotValidForNameContext};
     matches!(error, rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
-}
-
-/// A certificate's fault, with the likely causes.
-pub(super) fn explain(error: &rustls::Error) -> String {
-    if *error != UNKNOWN_ISSUER {
-        return error.to_string();
-    }
-    format!(
-        "{error}. Either the certificate's file lacks an intermediate certificate, or the configuration of `pi` \
-         lacks its CA (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)"
-    )
 }

@@ -258,7 +258,7 @@ impl<'a> OldNodes<'a> {
 
     /// Asks `/readyz` on the node's default monitoring port. `None` if there is no answer.
     async fn reports_ready(&self, host: &Host) -> Option<bool> {
-        let trust = Trust::new(self.file.cas(), "http/1.1")?;
+        let trust = Trust::new(self.file.own_cas()?, "http/1.1")?;
         let connection =
             dial::connect(&host.with_port(NODE_MONITOR_PORT), self.file.machine(host)).await.ok()?;
 

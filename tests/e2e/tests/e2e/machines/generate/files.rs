@@ -99,7 +99,7 @@ async fn git_ignores_the_keys_and_tokens_that_the_cluster_file_names() {
     let settings = "issuers = [{ name = 'k', kind = 'kubernetes', url = 'https://k', token_file = './token[1]' }]\n\
          [gateway_settings]\ntls = { user_certificate = 'user.crt', user_key = 'user.key' }";
     cluster.write_file(&format!("{THREE_NODES}\n{settings}")).unwrap();
-    assert_refused(&cluster, &[], "tls.user_certificate: contains no valid PEM").await;
+    assert_refused(&cluster, &[], "key `user_certificate` of tls: user.crt: contains no valid PEM").await;
     for kind in ["crt", "key"] {
         fs::copy(cluster.path(&format!("{NODE_1}.{kind}")), cluster.path(&format!("user.{kind}"))).unwrap();
     }

@@ -10,7 +10,7 @@
 
 use std::io;
 
-use pi_auth::pki::Description;
+use pi_auth::pki::{Description, TrustedCas};
 use pi_cluster_file::Host;
 use pi_cluster_file::gateways::GatewayState;
 use pi_net::PeerIdentity;
@@ -43,7 +43,7 @@ impl Certificates {
     }
 
     pub(super) fn is_public_for(&self, name: &Host) -> bool {
-        trust::has_name(self.public_pem(), name.as_str())
+        TrustedCas::has_name(&trust::certificates(self.public_pem()), name.as_str())
     }
 
     /// A name for which the public certificate is valid. It skips URIs, and fills in a wildcard.
@@ -59,9 +59,9 @@ impl Certificates {
         if self.public_pem().is_empty() || unverified == Some(trust::bytes_of(&chain).as_slice()) {
             return Verdict::NothingNew;
         }
-        match trust.verify(&chain) {
+        match trust.cas.check(self.public_pem(), &[]) {
             Ok(()) => Verdict::Trusted,
-            Err(error) if trust.has_external_ca() => Verdict::Refused(trust::explain(&error)),
+            Err(cause) if trust.cas.has_external_ca() => Verdict::Refused(cause),
             Err(_) => Verdict::Unverifiable,
         }
     }
@@ -109,12 +109,12 @@ impl ProbeError {
         }
     }
 
-    pub(super) fn of_tls(name: &str, error: &io::Error) -> Self {
+    pub(super) fn of_tls(name: &str, error: &io::Error, explain: impl Fn(&rustls::Error) -> String) -> Self {
         // An error that wraps no `rustls::Error` comes from the connection, not from TLS.
         let Some(fault) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
             return Self::Down(format!("the TLS handshake failed: {error}"));
         };
-        let cause = format!("TLS fails for {name}: {}", trust::explain(fault));
+        let cause = format!("TLS fails for {name}: {}", explain(fault));
         if trust::is_for_other_names(fault) { Self::WrongName(cause) } else { Self::Untrusted(cause) }
     }
 
@@ -122,7 +122,7 @@ impl ProbeError {
         match self {
             Self::WrongName(_) => true,
             // If `pi` trusts no public CA, another name may get the gateway's own certificate.
-            Self::Untrusted(_) => !trust.has_external_ca(),
+            Self::Untrusted(_) => !trust.cas.has_external_ca(),
             Self::Down(_) | Self::NotAsked(_) => false,
         }
     }
@@ -164,12 +164,17 @@ mod tests {
         assert!(matches!(dialled(dial::Error::Refused), GatewayState::Down(_)));
         assert!(matches!(dialled(dial::Error::Unreachable(String::new())), GatewayState::Unknown(_)));
 
-        let refused =
-            |fault| ProbeError::of_tls("gw", &io::Error::other(rustls::Error::InvalidCertificate(fault)));
+        let refused = |fault| {
+            ProbeError::of_tls(
+                "gw",
+                &io::Error::other(rustls::Error::InvalidCertificate(fault)),
+                ToString::to_string,
+            )
+        };
         assert!(matches!(refused(NotValidForName), ProbeError::WrongName(_)));
         assert!(matches!(refused(Expired), ProbeError::Untrusted(_)));
 
-        let reset = ProbeError::of_tls("gw", &io::ErrorKind::ConnectionReset.into());
+        let reset = ProbeError::of_tls("gw", &io::ErrorKind::ConnectionReset.into(), ToString::to_string);
         assert!(matches!(reset.into_state(), GatewayState::Down(_)));
     }
 }
