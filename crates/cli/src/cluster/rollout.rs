@@ -6,8 +6,8 @@
 //! - `pi-rollout` runs `run` once Helm has applied the new objects.
 //!
 //! `pods` talks to Kubernetes, [`order`] chooses the next pod to restart, `revision` cleans up
-//! after earlier Helm revisions, and the members change as in [`super::file::apply`]. `values`
-//! checks the chart's values, and `held` decides whether a release is a restore or a recovery.
+//! after earlier Helm revisions, and the members change as in [`super::file::apply`]. [`rules`]
+//! accepts or refuses a release, with `values` and `held`.
 //!
 //! The *cluster file* lists the nodes that the region should have after the upgrade. The command
 //! keeps no state, so it can be interrupted at any point.
@@ -18,24 +18,28 @@
 mod held;
 mod pods;
 mod revision;
+pub(super) mod rules;
 mod values;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use pi_client::admin::DrainNodeRequest;
+use pi_client::settings::Side;
 use pi_client::{Client, reason};
 use pi_cluster_file::layout::{KEYS, KeyPaths};
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
 
-use self::held::Purpose;
-use self::pods::{Namespace, Pod, Pods, pod_name};
+use self::pods::{CLAIMS, Namespace, PODS, Pod, Pods, STATEFUL_SETS, pod_name};
 use self::revision::Revision;
+use self::rules::{Deployed, Release, Verdict};
 use super::file::ClusterFile;
 use super::file::order::{self, Next, Process, Processes};
 use super::file::region::FileRegion;
 use super::wait::{RetryDeadline, cause_of};
+use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -46,13 +50,7 @@ pub(crate) const CHECK_WAIT: Duration = Duration::from_secs(30);
 /// upgrade, and Helm's default timeout is five minutes.
 const BALANCER_WAIT: Duration = Duration::from_secs(120);
 const NO_LEADER: &str = "the gateway does not reach the region's leader";
-const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md";
-/// Ends the refusals that an operator meets who tries a restore as an ordinary upgrade.
-const RESTORE_STEPS: &str = "A restore or a recovery has other steps, with the chart's value `hold`: \
-     /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region";
-/// Replaces [`RESTORE_STEPS`] if the operator has already set `hold`.
-const STILL_SERVES: &str = "The value `hold` does not stop those nodes, because a node that stays still serves. \
-     Repair the cause, or restore a backup with only new ids in `nodes`";
+const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/backups.md#restore-a-region";
 
 /// The outcome of one look at the pods and the region.
 enum Step {
@@ -118,6 +116,9 @@ async fn step(
     // Compatibility with 0.4.0: it is `None` under the chart of that release, whose Jobs lack the
     // permissions to clean up after other revisions.
     let revision = Revision::take_over(namespace, cx).await?;
+    if let Some(revision) = &revision {
+        revision.stop_earlier_rollouts(cx).await?;
+    }
 
     // Restart stopped pods first. That needs no answer from the region, which may be down.
     let pods = namespace.pods(target.region).await?;
@@ -149,6 +150,10 @@ async fn step(
         return restart(id, &pods, namespace, cx).await;
     }
     if change.is_some() {
+        // `converge` would wait without a limit for a node whose pod only this Job can restart.
+        if let Some(cause) = delays_a_new_node(&processes, &seen) {
+            return Ok(Step::Wait(cause));
+        }
         return target.converge(cx).await.map(|()| Step::Changed);
     }
 
@@ -180,6 +185,15 @@ async fn step(
     }
 }
 
+/// Why a node that must join cannot start yet. Its outdated pod runs no server, for example because
+/// it is still held, and [`order::stopped`] restarts it only once all updated pods run theirs.
+fn delays_a_new_node(processes: &Processes, seen: &Observed) -> Option<String> {
+    let mut stopped = processes.iter().filter(|(_, process)| !process.runs_node);
+    let (id, _) = stopped.clone().find(|(id, it)| it.is_outdated && !seen.voters().contains(id))?;
+    let (_, updated) = stopped.find(|(_, process)| !process.is_outdated)?;
+    Some(format!("{} does not run its node, so node {id} cannot restart yet", updated.place))
+}
+
 fn process(id: u64, pod: &Pod) -> Process {
     Process {
         place: format!("the pod {}", pod_name(id)),
@@ -195,94 +209,84 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> R
     Ok(Step::Changed)
 }
 
-/// `--check`: runs before Helm changes the pods, and refuses an outdated cluster file. If Helm is
+/// `--check`: runs before Helm changes the pods, and refuses what [`rules`] refuses. If Helm is
 /// about to delete the pods of running members, this first removes those members from the region.
 /// For a restore or a recovery, it stops the old nodes instead.
 pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
-    values::check_volumes(&namespace, region, cx).await?;
-    values::check_seal_keys(&namespace, region, cx).await?;
-    // Stop earlier Jobs, which could otherwise add a node after this check has read the members.
-    let revision = Revision::take_over(&namespace, cx).await?;
-
-    let deployed = namespace.nodes().await?;
-    let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();
-    if deployed.is_empty() || deployed == wanted {
-        cx.line("no node is added or removed".to_owned());
-        return Ok(());
-    }
-
-    if values::holds_a_node(cx)
-        && held::check(file, region, &namespace, &deployed, cx).await? == Purpose::StartAgain
-    {
-        // Helm does not delete the nodes of a failed revision, and a GitOps tool may not prune.
-        if let Some(revision) = revision {
-            revision.delete_other_nodes(&wanted, cx).await?;
-        }
-        cx.line(
-            "a node is held, so only the nodes of the cluster file stay. No volume is deleted".to_owned(),
-        );
-        return Ok(());
-    }
-
-    let target = FileRegion::open(file, region, cx).await?;
-    let seen = match target.observe(&mut RetryDeadline::new(file.wait), cx).await {
-        Ok(seen) => seen,
-        // The region may be down because pods are missing, which this release may bring back.
-        Err(_) if deployed.is_subset(&wanted) => {
-            cx.line("the region does not answer, but no pod is deleted".to_owned());
-            return Ok(());
-        }
-        Err(failure) => {
-            return Err(Failure::local(format!(
-                "the release deletes the pods of the nodes {:?}, and the region cannot confirm that this is \
-                 safe. Nothing was changed. The cause: {}\n{}",
-                Vec::from_iter(&deployed - &wanted),
-                explain(&failure, region),
-                if values::holds_a_node(cx) { STILL_SERVES } else { RESTORE_STEPS }
-            )));
-        }
+    let release = Release::from_variables(|name| cx.var(name).map(str::to_owned));
+    let judge = async || {
+        let deployed = read_deployed(file, region, &release, &namespace, cx).await?;
+        rules::judge(file, region, &release, &deployed, Timestamp::now()).map_err(Failure::local)
     };
 
-    let unchanged = |why: String| Failure::local(why + "\nNothing was changed");
-    plan::check(region, &seen).map_err(|refusal| unchanged(target.refused(&refusal)))?;
-    match without_new_nodes(region, &seen).map_err(unchanged)? {
-        Some(smaller) => {
-            values::check_new_nodes_can_start(&namespace, region, &seen, cx).await?;
-            FileRegion { region: &smaller, ..target }.converge(cx).await?;
+    // A refused release leaves a running rollout alone. An accepted one stops it, and is judged
+    // again, because that rollout may have added a node meanwhile.
+    let revision = Revision::take_over(&namespace, cx).await?;
+    let mut verdict = judge().await?;
+    if let Some(revision) = &revision
+        && revision.stop_earlier_rollouts(cx).await?
+    {
+        let stopped = "However, the previous release's unfinished Job was stopped. Deploy again to finish it";
+        verdict = judge().await.map_err(|failure| Failure::local(format!("{failure}\n{stopped}")))?;
+    }
+
+    match verdict {
+        Verdict::Pass(reason) => cx.line(reason.to_owned()),
+        Verdict::Shrink(smaller) => FileRegion::open(file, &smaller, cx).await?.converge(cx).await?,
+        Verdict::StartAgain => {
+            // Helm does not delete the nodes of a failed revision, and a GitOps tool may not prune.
+            if let Some(revision) = revision {
+                revision.delete_other_nodes(&region.nodes.keys().copied().collect(), cx).await?;
+            }
+            cx.line(
+                "a node is held, so only the nodes of the cluster file stay. No volume is deleted".to_owned(),
+            );
         }
-        None => cx.line("no running node leaves the region".to_owned()),
     }
     Ok(())
 }
 
-/// The members that the region keeps until Helm has created the new pods: the file's nodes that
-/// have already joined. `None` if all leaving nodes are down: their pods can then be deleted now,
-/// and the members replaced later. Fails if no voter would stay, or if more than one would be
-/// missing meanwhile.
-///
-/// For example, an upgrade changes the nodes 1, 2, 3 to 1, 3, 4. Node 4 has no pod yet, so `check`
-/// shrinks the region to 1 and 3, and `run` adds node 4 later. A change to 1, 4, 5 is refused.
-fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>, String> {
-    if !plan::leaving(region, seen).iter().any(|(_, member)| member.is_up) {
-        return Ok(None);
+/// Reads what the rules need, as far as the chart that runs this image permits it.
+async fn read_deployed(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    release: &Release,
+    namespace: &Namespace,
+    cx: &Context,
+) -> Result<Deployed> {
+    // Compatibility with 0.4.0: its hook may not list pods.
+    let may_list_pods = cx.var("CHART_JOB").is_some();
+    // Compatibility with 0.13.0: its hook may list claims only while a node is held.
+    let may_list_claims = release.is_held || release.image.is_some();
+    let list = async |kind, is_permitted| {
+        if is_permitted { namespace.list(kind).await } else { Ok(BTreeMap::new()) }
+    };
+
+    // A new namespace gets the Jobs' credential only after this check.
+    let settings = config::settings(Side::Operator, cx).ok();
+    let mut deployed = Deployed {
+        stateful_sets: namespace.list(STATEFUL_SETS).await?,
+        pods: list(PODS, may_list_pods).await?,
+        claims: list(CLAIMS, may_list_claims).await?.into_keys().collect(),
+        cluster_name: settings.map(|it| it.cluster_name("")).filter(|name| !name.is_empty()),
+        leader: Err("the leader was not asked".to_owned()),
+    };
+    if !rules::needs_leader(region, release, &deployed) {
+        return Ok(deployed);
     }
 
-    let staying = seen.voters().into_iter().filter(|id| region.nodes.contains_key(id)).count();
-    if staying == 0 || staying + 1 < region.nodes.len() {
-        return Err(format!(
-            "region {} would have only {staying} of {} voters until its new nodes have joined. Add the new \
-             nodes in one upgrade, and remove the old ones in the next, which keeps the region's data.\n\
-             {RESTORE_STEPS}",
-            region.name,
-            region.nodes.len()
-        ));
-    }
-
-    let mut smaller = region.clone();
-    smaller.nodes.retain(|id, _| seen.members.contains_key(id));
-    Ok(Some(smaller))
+    let observe =
+        async |target: &FileRegion<'_>| target.observe(&mut RetryDeadline::new(file.wait), cx).await;
+    let answer = if release.is_held {
+        // A restore must work without the region, so even a missing credential counts as no answer.
+        FileRegion::ask_briefly(file, region, cx, observe).await.flatten()
+    } else {
+        observe(&FileRegion::open(file, region, cx).await?).await
+    };
+    deployed.leader = answer.map_err(|failure| explain(&failure, region));
+    Ok(deployed)
 }
 
 fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kubernetes)> {
@@ -300,36 +304,32 @@ fn explain(failure: &Failure, region: &Region) -> String {
     if !failure.is_unknown_credential() && !failure.is(reason::NOT_BOOTSTRAPPED) {
         return cause_of(failure);
     }
+
+    // A region that has removed nodes is not new, and forming it would hide the loss of its data.
+    let form = "If the region is new: `pi cluster form -f cluster.toml`. ";
     format!(
-        "region {name} has no data, or does not know this Job's credential. If the region is new: `pi cluster form \
-         -f cluster.toml`. If it has lost its volumes, restore a backup ({RESTORE_GUIDE}). If it runs: `pi credential \
-         create --resume {} -r {name}`",
+        "region {name} has no data, or does not know this Job's credential. {}If it has lost its volumes, or a \
+         restore is unfinished: `pi cluster restore -f cluster.toml -r {name} BACKUP` ({RESTORE_GUIDE}). If it \
+         runs: `pi credential create --resume {} -r {name}`",
+        if region.removed.is_empty() { form } else { "" },
         KeyPaths { dir: KEYS.into() }.job_credential(&region.name).display(),
+        name = region.name
+    )
+}
+
+/// Ends the refusals that an operator meets who tries a restore as an ordinary upgrade.
+fn restore_steps(region: &Region) -> String {
+    format!(
+        "To restore a backup: `pi cluster restore -f cluster.toml -r {name} BACKUP`. To recover from a surviving \
+         volume: `pi cluster deploy -f cluster.toml -r {name} --hold ID`. Both work with the chart's value \
+         `hold`: {RESTORE_GUIDE}",
         name = region.name
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use pi_cluster_file::Cluster;
-    use pi_cluster_file::plan::Member;
-
     use super::*;
-
-    /// The ids that stay, if a file with `lines` meets the voters 1 to `voters`.
-    fn staying(lines: &str, voters: u64, down: &[u64]) -> Result<Option<Vec<u64>>, String> {
-        let text = format!("name = 'pi'\ngateways = ['a']\n[regions.eu]\n{lines}");
-        let cluster = Cluster::parse(Path::new("cluster.toml"), &text).unwrap();
-        let (raft_address, client_address) = Default::default();
-        let voter = Member { raft_address, client_address, is_voter: true, is_up: true };
-        let members = (1..=voters).map(|id| (id, Member { is_up: !down.contains(&id), ..voter.clone() }));
-
-        let seen = Observed { members: members.collect(), ..Observed::default() };
-        let smaller = without_new_nodes(cluster.in_kubernetes().next().unwrap().0, &seen)?;
-        Ok(smaller.map(|region| region.nodes.into_keys().collect()))
-    }
 
     #[test]
     fn one_run_waits_at_most_two_minutes_for_load_balancers() {
@@ -337,18 +337,5 @@ mod tests {
         let has_time =
             [600, 718, 719, 900].map(|seconds| wait.has_time(start + Duration::from_secs(seconds)));
         assert_eq!(has_time, [true, true, false, false]);
-    }
-
-    #[test]
-    fn running_nodes_leave_before_their_pods_if_at_most_one_voter_is_missing_meanwhile() {
-        assert_eq!(staying("nodes = [1, 2, 3]\nremoved = [4, 5]", 5, &[]), Ok(Some(vec![1, 2, 3])));
-        assert_eq!(staying("nodes = [1, 3, 4]\nremoved = [2]", 3, &[]), Ok(Some(vec![1, 3])));
-        assert_eq!(staying("nodes = [1, 2, 3, 6, 7]\nremoved = [4, 5]", 5, &[4, 5]), Ok(None));
-
-        for (lines, voters) in [("nodes = [1, 4, 5]\nremoved = [2, 3]", 3), ("nodes = [2]\nremoved = [1]", 1)]
-        {
-            let refusal = staying(lines, voters, &[]).unwrap_err();
-            assert!(refusal.contains("Add the new nodes in one upgrade"), "{refusal}");
-        }
     }
 }

@@ -172,11 +172,7 @@ impl<'a> FileRegion<'a> {
     }
 
     pub(crate) fn refused(&self, refusal: &Refusal) -> String {
-        format!(
-            "{} conflicts with region {}. Check that it is the latest version of the file:\n{refusal}",
-            self.file.path.display(),
-            self.region.name
-        )
+        self.file.conflict(refusal)
     }
 
     /// Asks the leader for one step.
@@ -328,6 +324,17 @@ impl<'a> FileRegion<'a> {
         });
         cx.lines(lines.map(|line| self.labelled(&format!("{line} (dry run)"))));
         Ok(())
+    }
+}
+
+impl ClusterFile<'_> {
+    /// The message for a file that does not describe a region's members.
+    pub(crate) fn conflict(&self, refusal: &Refusal) -> String {
+        format!(
+            "{} conflicts with region {}. Check that it is the latest version of the file:\n{refusal}",
+            self.path.display(),
+            refusal.region
+        )
     }
 }
 

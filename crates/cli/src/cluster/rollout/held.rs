@@ -1,9 +1,10 @@
-//! The check of a release that *holds* a node: the chart's value `hold` starts that node's pod
+//! The rules for a release that *holds* a node: the chart's value `hold` starts that node's pod
 //! without its server, so that the operator can restore or recover the region on its volume. The
 //! old nodes must stop first, although the region cannot agree to that.
 //!
 //! **Invariants:**
-//! - No node is stopped here if the region still serves through a node that stays.
+//! - No node is stopped here if the region still works through a node that stays.
+//! - A working region stops only for a fresh restore of the same installation.
 //! - An earlier held release, which a revert in Git brings back, starts no node with old data.
 //!
 //! For example, the nodes 4, 5 and 6 serve, after a restore has replaced the nodes 1, 2 and 3:
@@ -11,119 +12,156 @@
 //! | `nodes` | `removed` | `hold` | result |
 //! |---|---|---|---|
 //! | 7, 8, 9 | 1 to 6 | 7 | a restore: the nodes 4, 5 and 6 are stopped |
-//! | 4, 7, 8 | 1, 2, 3, 5, 6 | 4 | node 4 serves, so the ordinary checks apply |
+//! | 4, 5, 6 | 1, 2, 3 | 4 | node 4 serves, so the ordinary checks apply |
+//! | 4, 5, 7 | 1, 2, 3, 6 | 4 | refused: no Job would add node 7 |
 //! | 1, 2, 3 | | 1 | refused: the file does not list the nodes 4, 5 and 6 |
 //! | 1, 2, 3 | 4, 5, 6 | 1 | refused: the region has had the ids 1, 2 and 3 |
 
-use std::collections::BTreeSet;
-
+use jiff::Timestamp;
 use pi_cluster_file::Region;
-use pi_cluster_file::plan::Observed;
 
-use super::RESTORE_GUIDE;
-use super::pods::{CLAIMS, Namespace, STATEFUL_SETS};
+use super::rules::{Deployed, Release, unlisted};
+use super::values::{self, KEYS_GUIDE};
+use super::{RESTORE_GUIDE, restore_steps};
 use crate::cluster::file::ClusterFile;
-use crate::cluster::file::region::FileRegion;
-use crate::cluster::wait::RetryDeadline;
-use crate::context::Context;
-use crate::failure::{Failure, Result};
 
-/// What a held release means for the deployed nodes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// It restores or recovers the region, so the old nodes may be stopped.
-    StartAgain,
-    /// The region continues, so the checks of an ordinary upgrade apply.
-    Upgrade,
-}
-
-/// Finds the purpose of a held release, and refuses an earlier one or that of another region.
-/// `deployed` has the nodes that have a StatefulSet.
-pub(super) async fn check(
+/// Whether a held release restores or recovers the region, so that the old nodes may be stopped.
+/// Otherwise the region continues, and the rules of an ordinary upgrade apply.
+pub(super) fn starts_again(
     file: &ClusterFile<'_>,
     region: &Region,
-    namespace: &Namespace,
-    deployed: &BTreeSet<u64>,
-    cx: &Context,
-) -> Result<Purpose> {
-    // Ask Kubernetes, because a healthy region also seems down if its gateway is broken or the
-    // Job's credential is disabled.
-    if namespace.serving_nodes().await?.iter().any(|id| region.nodes.contains_key(id)) {
-        return Ok(Purpose::Upgrade);
+    release: &Release,
+    deployed: &Deployed,
+    now: Timestamp,
+) -> Result<bool, String> {
+    check_same_region(region, deployed)?;
+
+    // Either sign of a working region can be missing. The leader seems down if the gateway is
+    // broken or the Job's credential is disabled, and pods need half a minute to get ready.
+    let works = |id: &u64| deployed.leader.is_ok() || deployed.serves(*id);
+    let stops_a_working_region = deployed.leaving(region).iter().any(works);
+    if stops_a_working_region {
+        check_same_installation(file, region, release, deployed)?;
     }
 
-    check_same_region(region, namespace).await?;
-    check_all_are_listed(region, deployed)?;
-    let Some(seen) = ask_leader(file, region, cx).await else { return Ok(Purpose::StartAgain) };
-
-    // An abandoned restore leaves volumes, but the old nodes have never heard of their ids.
-    let with_volume: BTreeSet<u64> = namespace.list(CLAIMS).await?.into_keys().collect();
-    check_no_id_returns(region, &seen, &(&with_volume - deployed))?;
-
     // A restore keeps no member, and a region with a leader needs no recovery.
-    let keeps_a_member = region.nodes.keys().any(|id| seen.members.contains_key(id));
-    Ok(if keeps_a_member { Purpose::Upgrade } else { Purpose::StartAgain })
+    let is_member = |id| deployed.leader.as_ref().is_ok_and(|seen| seen.members.contains_key(id));
+    if region.nodes.keys().any(|id| deployed.serves(*id) || is_member(id)) {
+        check_needs_no_job(region, release, deployed)?;
+        return Ok(false);
+    }
+
+    check_all_are_listed(region, deployed)?;
+    if stops_a_working_region {
+        check_ids_are_new(region, deployed)?;
+        values::check_new_nodes_can_start(region, release, deployed, now)?;
+    }
+    Ok(true)
 }
 
 /// Refuses to stop the nodes of another region, which often have the same ids.
-async fn check_same_region(region: &Region, namespace: &Namespace) -> Result {
-    for set in namespace.list(STATEFUL_SETS).await?.values() {
-        let Some(deployed) = set["metadata"]["labels"]["region"].as_str() else { continue };
-        if deployed != region.name.as_str() {
-            return Err(Failure::local(format!(
-                "the release holds a node of region {}, but this namespace runs region {deployed}. Nothing was \
+fn check_same_region(region: &Region, deployed: &Deployed) -> Result<(), String> {
+    for set in deployed.stateful_sets.values() {
+        let Some(other) = set["metadata"]["labels"]["region"].as_str() else { continue };
+        if other != region.name.as_str() {
+            return Err(format!(
+                "the release holds a node of region {}, but this namespace runs region {other}. Nothing was \
                  changed. Choose the right Kubernetes cluster and namespace",
                 region.name
-            )));
+            ));
         }
     }
     Ok(())
 }
 
-/// The region's members. Every failure counts as no answer, also a missing credential: a new
-/// namespace gets its Secrets only after this check.
-async fn ask_leader(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Option<Observed> {
-    let observe =
-        async |target: &FileRegion<'_>| target.observe(&mut RetryDeadline::new(file.wait), cx).await;
-    FileRegion::ask_briefly(file, region, cx, observe).await.flatten().ok()
+/// Refuses to stop the nodes of another installation, such as production for a restore of staging.
+/// An older copy of `keys` passes, because the nodes also record their retired seal keys.
+fn check_same_installation(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    release: &Release,
+    deployed: &Deployed,
+) -> Result<(), String> {
+    let is_known = |key: &String| release.seal_stages.as_ref().is_some_and(|it| it.get(key).is_some());
+    let leaving = deployed.leaving(region);
+    let sets = leaving.iter().map(|id| &deployed.stateful_sets[id]);
+    let other_sets = sets.filter(|set| !release.has_seal_keys_of(set));
+    let mut recorded = other_sets.filter_map(values::seal_stages_of);
+
+    let name = file.cluster.name.as_str();
+    let difference = if let Some(other) = deployed.cluster_name.as_ref().filter(|other| *other != name) {
+        format!("they belong to the cluster {other:?}, and the release to {name:?}")
+    } else if recorded.any(|stages| !stages.0.keys().any(is_known)) {
+        "the release has none of their seal keys".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "the release would stop the working nodes {leaving:?}, but {difference}. Nothing was changed.\n\
+         It seems to be another installation's, so check the Kubernetes context and the namespace. If they are \
+         right, use this installation's latest cluster file and `keys` ({KEYS_GUIDE})"
+    ))
+}
+
+/// Refuses a change that only the rollout Job could finish, because a held release has none.
+fn check_needs_no_job(region: &Region, release: &Release, deployed: &Deployed) -> Result<(), String> {
+    let must_join = |id: &&u64| match &deployed.leader {
+        Ok(seen) if deployed.changes_nodes(region) => !seen.voters().contains(id),
+        _ => !deployed.stateful_sets.contains_key(id),
+    };
+    let joining = Vec::from_iter(region.nodes.keys().filter(must_join));
+
+    let change = if !joining.is_empty() {
+        format!("add the nodes {joining:?}")
+    } else if let Some(image) = values::new_image(release, deployed) {
+        format!("restart the nodes with the image {image}")
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "region {} still works, but the value `hold` is set, so no Job would {change}. Nothing was changed.\n\
+         For an ordinary change, remove `hold` from the values, and run `pi cluster deploy -f cluster.toml`. If \
+         the region has just lost its majority, repeat the recovery in a minute.\n{}",
+        region.name,
+        restore_steps(region)
+    ))
 }
 
 /// Refuses a cluster file that was written before one of the deployed nodes existed.
-fn check_all_are_listed(region: &Region, deployed: &BTreeSet<u64>) -> Result {
-    let mut unlisted = Vec::from_iter(deployed);
-    unlisted.retain(|id| !region.nodes.contains_key(id) && !region.removed.contains(id));
+fn check_all_are_listed(region: &Region, deployed: &Deployed) -> Result<(), String> {
+    let unlisted = unlisted(region, deployed.stateful_sets.keys());
     if unlisted.is_empty() {
         return Ok(());
     }
 
-    Err(Failure::local(format!(
+    Err(format!(
         "the release holds a node, but its cluster file lists the deployed nodes {unlisted:?} in neither `nodes` \
          nor `removed`. Nothing was changed.\n\
          If this is an earlier file, as after a revert, it would start old nodes with old data. Do not edit it: \
          return to the latest cluster file and values.\n\
          If you have added only unused ids to the latest file, a failed upgrade or your edit has left those \
-         nodes out. Add them to `removed`, run `pi-region generate cluster.toml`, and roll out again \
-         ({RESTORE_GUIDE})"
-    )))
+         nodes out. Add them to `removed`, and repeat the restore or the recovery ({RESTORE_GUIDE})"
+    ))
 }
 
-/// Refuses ids that were used before, because their volumes may still have old data. `left_volumes`
-/// has the ids that have a volume, but no StatefulSet.
-fn check_no_id_returns(region: &Region, seen: &Observed, left_volumes: &BTreeSet<u64>) -> Result {
-    let mut returning = Vec::from_iter(region.nodes.keys());
-    returning
-        .retain(|id| !seen.members.contains_key(id) && (**id < seen.next_id || left_volumes.contains(id)));
-    if returning.is_empty() {
+/// Refuses ids that were used before, because their volumes may still have old data. The leader
+/// has never heard of the ids of an abandoned restore, so the claims count too.
+fn check_ids_are_new(region: &Region, deployed: &Deployed) -> Result<(), String> {
+    let in_namespace = &deployed.claims | &deployed.nodes();
+    let next_id = deployed.leader.as_ref().map_or(0, |seen| seen.next_id);
+    let used = Vec::from_iter(region.nodes.keys().filter(|id| **id < next_id || in_namespace.contains(id)));
+    if used.is_empty() {
         return Ok(());
     }
 
-    let first_unused = seen.next_id.max(left_volumes.last().map_or(0, |id| id + 1));
-    Err(Failure::local(format!(
-        "the release holds a node, but the nodes {returning:?} are no members of region {}, and their ids were \
-         used or reserved before. They could start with old data, so nothing was changed.\n\
+    let first_unused = in_namespace.iter().chain(&region.removed).map(|id| id + 1).fold(next_id, u64::max);
+    Err(format!(
+        "the release holds a node and stops the working region {name}, but the nodes {used:?} are no members \
+         that serve, and their ids were used or reserved before. They could start with old data, so nothing was \
+         changed.\n\
          If this is an earlier file, as after a revert, return to the latest cluster file and values.\n\
-         To restore a backup, move those ids to `removed`, and give `nodes` unused ids of {first_unused} or more \
-         ({RESTORE_GUIDE})",
-        region.name
-    )))
+         To restore a backup, move those ids to `removed`, give `nodes` unused ids of {first_unused} or more, \
+         and run `pi cluster restore -f cluster.toml -r {name} BACKUP` ({RESTORE_GUIDE})",
+        name = region.name
+    ))
 }

@@ -2,7 +2,7 @@
 //! and deletes the pods and the other objects of one Helm release. Each node has a StatefulSet with
 //! one pod. The names and labels are those of `deploy/helm/pi-secrets`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::Method;
@@ -59,31 +59,11 @@ impl Namespace {
         Ok(Self { client, name: kubernetes.namespace().to_owned() })
     }
 
-    /// The ids of the nodes that have a StatefulSet.
-    pub(super) async fn nodes(&self) -> Result<BTreeSet<u64>> {
-        Ok(self.list(STATEFUL_SETS).await?.into_keys().collect())
-    }
-
     pub(super) async fn pods(&self, region: &Region) -> Result<Pods> {
         let sets = self.list(STATEFUL_SETS).await?;
         let pods = self.list(PODS).await?;
         let pod = |id| describe(sets.get(id)?, pods.get(id)?);
         Ok(region.nodes.keys().map(|id| (*id, pod(id).unwrap_or_default())).collect())
-    }
-
-    /// The ids of the nodes whose servers run in ready pods. A held pod is ready too, but has no
-    /// server. A server without a leader is not ready.
-    pub(super) async fn serving_nodes(&self) -> Result<BTreeSet<u64>> {
-        let mut serving = BTreeSet::new();
-        for (id, pod) in self.of_nodes(PODS).await? {
-            let has_server = items(&pod["spec"]["containers"]).any(|it| it["name"] == "node");
-            let is_ready =
-                items(&pod["status"]["conditions"]).any(|it| it["type"] == "Ready" && it["status"] == "True");
-            if has_server && is_ready {
-                serving.insert(id);
-            }
-        }
-        Ok(serving)
     }
 
     /// Deletes a node's pod, so that its StatefulSet creates it from the latest template. A newer
@@ -141,8 +121,29 @@ impl Namespace {
     }
 }
 
-pub(super) fn pod_name(id: u64) -> String {
+/// The name of a node's only pod.
+pub(in crate::cluster) fn pod_name(id: u64) -> String {
     format!("{}-0", Kubernetes::node_name(id))
+}
+
+/// Whether a node's server runs in a ready pod that is not terminating. A held pod is ready too,
+/// but has no server. A server without a leader is not ready.
+pub(in crate::cluster) fn serves(pod: &Value) -> bool {
+    let is_ready =
+        items(&pod["status"]["conditions"]).any(|it| it["type"] == "Ready" && it["status"] == "True");
+    is_ready && !is_held(&pod["spec"]) && pod["metadata"]["deletionTimestamp"].is_null()
+}
+
+/// Whether the `spec` of a pod, or of a StatefulSet's template, starts no server because the Helm
+/// value `hold` lists its node.
+pub(in crate::cluster) fn is_held(pod_spec: &Value) -> bool {
+    items(&pod_spec["containers"]).any(|it| it["name"] == "held")
+}
+
+/// Whether the pod's server has started, and does not wait after a crash.
+pub(super) fn runs_node(pod: &Value) -> bool {
+    let mut containers = items(&pod["status"]["containerStatuses"]);
+    containers.any(|it| it["name"] == "node" && it["state"]["running"].is_object())
 }
 
 /// `None` if the pod is being deleted, or Kubernetes has not seen the latest template yet.
@@ -152,11 +153,10 @@ fn describe(set: &Value, pod: &Value) -> Option<Pod> {
         return None;
     }
 
-    let mut containers = items(&pod["status"]["containerStatuses"]);
     Some(Pod {
         uid: pod["metadata"]["uid"].as_str()?.to_owned(),
         is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != set["status"]["updateRevision"],
-        runs_node: containers.any(|it| it["name"] == "node" && it["state"]["running"].is_object()),
+        runs_node: runs_node(pod),
     })
 }
 

@@ -29,10 +29,11 @@ const CHECK_PREFIX: &str = "pi-check-";
 pub(super) struct Revision<'a> {
     namespace: &'a Namespace,
     job: Value,
+    earlier_rollouts: Vec<Value>,
 }
 
 impl<'a> Revision<'a> {
-    /// Stops the Jobs of earlier revisions, and fails if a later revision is being rolled out.
+    /// Stops the check Jobs of earlier revisions, and fails if a later one is being rolled out.
     /// `None` without `CHART_JOB`, the running Job's name.
     /// Compatibility with 0.4.0: its chart does not set it, and its Jobs lack the permissions for
     /// this.
@@ -42,21 +43,17 @@ impl<'a> Revision<'a> {
         let replaced = || Failure::local(format!("a later revision has replaced the Job {name}"));
         let job = jobs.iter().find(|job| name_of(job) == name).ok_or_else(replaced)?;
 
-        let earlier = earlier_jobs(job, &jobs).ok_or_else(replaced)?;
-        for job in &earlier {
-            namespace.delete_object(JOBS, job).await?;
-            cx.line(format!("job/{} of an earlier revision deleted", name_of(job)));
-        }
+        let earlier = earlier_jobs(job, &jobs).ok_or_else(replaced)?.into_iter().cloned();
+        let (checks, earlier_rollouts): (Vec<_>, _) =
+            earlier.partition(|job| name_of(job).starts_with(CHECK_PREFIX));
+        delete_jobs(namespace, &checks, cx).await?;
+        Ok(Some(Self { namespace, job: job.clone(), earlier_rollouts }))
+    }
 
-        // Wait for their pods, but not forever: a pod on a lost machine never ends.
-        let until = Instant::now() + CHECK_WAIT;
-        for job in earlier {
-            let selector = format!("job-name%3D{}", name_of(job));
-            while Instant::now() < until && !namespace.select(PODS, &selector).await?.is_empty() {
-                tokio::time::sleep(RETRY_AFTER).await;
-            }
-        }
-        Ok(Some(Self { namespace, job: job.clone() }))
+    /// Stops the rollout Jobs of earlier revisions. Returns whether one of them was unfinished.
+    pub(super) async fn stop_earlier_rollouts(&self, cx: &Context) -> Result<bool> {
+        delete_jobs(self.namespace, &self.earlier_rollouts, cx).await?;
+        Ok(self.earlier_rollouts.iter().any(|job| job["status"]["completionTime"].is_null()))
     }
 
     /// Deletes the StatefulSets and Services of earlier revisions whose ids are not `needed`.
@@ -71,6 +68,23 @@ impl<'a> Revision<'a> {
         }
         Ok(())
     }
+}
+
+async fn delete_jobs(namespace: &Namespace, jobs: &[Value], cx: &Context) -> Result {
+    for job in jobs {
+        namespace.delete_object(JOBS, job).await?;
+        cx.line(format!("job/{} of an earlier revision deleted", name_of(job)));
+    }
+
+    // Wait for their pods, but not forever: a pod on a lost machine never ends.
+    let until = Instant::now() + CHECK_WAIT;
+    for job in jobs {
+        let selector = format!("job-name%3D{}", name_of(job));
+        while Instant::now() < until && !namespace.select(PODS, &selector).await?.is_empty() {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+    Ok(())
 }
 
 /// The Jobs that `own`, the running Job, must delete: the check and rollout Jobs created before it,

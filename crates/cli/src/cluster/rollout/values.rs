@@ -1,133 +1,169 @@
-//! The checks of the chart's values, which the chart passes to its Jobs in the environment
-//! variables `CHART_*`. A check passes if its variable is missing, because an earlier chart or
-//! earlier values lack it. The checks of the nodes' ids are in the parent module and in `held`.
+//! The chart's values as its Jobs get them, in the environment variables `CHART_*`, and the rules
+//! for those values. A rule passes if its variable is missing, because an earlier chart or earlier
+//! values lack it. [`super::rules`] calls them.
 
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use pi_cluster_file::Region;
-use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::stages::Stages;
+use serde_json::Value;
 
-use super::RESTORE_STEPS;
-use super::pods::{Namespace, STATEFUL_SETS};
-use crate::context::Context;
-use crate::failure::{Failure, Result};
+use super::pods::runs_node;
+use super::restore_steps;
+use super::rules::Deployed;
 
-const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
+pub(super) const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
 /// How long a new pod may need to get a machine, a volume and its image.
 const POD_STARTS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
-/// Whether the value `hold` lists a node.
-pub(super) fn holds_a_node(cx: &Context) -> bool {
-    cx.var("CHART_HOLD").is_some()
+/// The values of a release that is about to be applied.
+pub(in crate::cluster) struct Release {
+    /// Whether the value `hold` lists a node.
+    pub(super) is_held: bool,
+    /// The nodes' image. Compatibility with 0.13.0: its chart does not pass it.
+    pub(super) image: Option<String>,
+    storage: Option<String>,
+    storage_class: String,
+    /// The name of the Secret with the *seal keys*, which protect the region's encryption keys.
+    /// `None` with a KMS.
+    pub(super) seal_secret: Option<String>,
+    /// How far each seal key has come in a rotation, such as new, active or retired.
+    /// Compatibility with 0.5.0: its values do not record this.
+    pub(super) seal_stages: Option<Stages>,
+    /// Until when each new node may format its volume.
+    /// Compatibility with 0.12.0: its values do not have these times.
+    format_until: BTreeMap<u64, String>,
+}
+
+impl Release {
+    /// `var` returns a variable of the hook's container by its name.
+    pub(in crate::cluster) fn from_variables(var: impl Fn(&str) -> Option<String>) -> Self {
+        let var = |name| var(name).filter(|value| !value.is_empty());
+        Self {
+            is_held: var("CHART_HOLD").is_some(),
+            image: var("CHART_IMAGE"),
+            storage: var("CHART_STORAGE"),
+            storage_class: var("CHART_STORAGE_CLASS").unwrap_or_default(),
+            seal_secret: var("CHART_SEAL_SECRET"),
+            seal_stages: var("CHART_SEAL_STAGES").and_then(|json| serde_json::from_str(&json).ok()),
+            format_until: var("CHART_FORMAT_UNTIL")
+                .and_then(|json| serde_json::from_str(&json).ok())
+                .unwrap_or_default(),
+        }
+    }
+
+    /// Whether a StatefulSet has the same seal keys. Their Secret is named by their hash.
+    pub(super) fn has_seal_keys_of(&self, set: &Value) -> bool {
+        let present = &set["metadata"]["annotations"]["secrets.pi/seal-secret"];
+        self.seal_secret.as_ref().is_some_and(|secret| present == secret)
+    }
+}
+
+/// The stages of the seal keys that a StatefulSet records.
+pub(super) fn seal_stages_of(set: &Value) -> Option<Stages> {
+    serde_json::from_str(set["metadata"]["annotations"]["secrets.pi/seal-stages"].as_str()?).ok()
+}
+
+/// The release's image, if a deployed node has another one.
+pub(super) fn new_image<'a>(release: &'a Release, deployed: &Deployed) -> Option<&'a str> {
+    let has = |set: &Value, image: &str| set["spec"]["template"]["spec"]["containers"][0]["image"] == image;
+    release.image.as_deref().filter(|image| !deployed.stateful_sets.values().all(|set| has(set, image)))
 }
 
 /// Refuses another size or class of the volumes, because a StatefulSet's claim template cannot
 /// change. The chart's templates check that too, with Helm's `lookup`, but that function returns
 /// nothing when Argo CD renders them.
-pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &Context) -> Result {
-    let Some(wanted_size) = cx.var("CHART_STORAGE") else { return Ok(()) };
-    let wanted_class = cx.var("CHART_STORAGE_CLASS").unwrap_or_default();
+pub(super) fn check_volumes(region: &Region, release: &Release, deployed: &Deployed) -> Result<(), String> {
+    let Some(wanted_size) = &release.storage else { return Ok(()) };
+    let wanted_class = &release.storage_class;
 
-    for (id, set) in namespace.list(STATEFUL_SETS).await? {
+    for (id, set) in &deployed.stateful_sets {
         let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
         let size = claim["resources"]["requests"]["storage"].as_str().unwrap_or_default();
         let class = claim["storageClassName"].as_str().unwrap_or_default();
-        if region.nodes.contains_key(&id) && (size != wanted_size || class != wanted_class) {
-            return Err(Failure::local(format!(
+        if region.nodes.contains_key(id) && (size != wanted_size || class != wanted_class) {
+            return Err(format!(
                 "`node.storage` and `node.storageClassName` cannot change: node {id} has {size:?} and \
                  {class:?}, not {wanted_size:?} and {wanted_class:?}. Set them back. To grow a volume, edit \
                  its claim"
-            )));
+            ));
         }
     }
     Ok(())
 }
 
-/// Refuses Helm values that undo a step in the rotation of a *seal key*, which protects the
-/// region's encryption keys. Older values could take a key from the nodes that they now need. The
-/// chart's templates check that too, but not in a rollback or under Argo CD.
-pub(super) async fn check_seal_keys(namespace: &Namespace, region: &Region, cx: &Context) -> Result {
-    let Some(secret) = cx.var("CHART_SEAL_SECRET") else { return Ok(()) };
-    // A key's *stage* is how far it has come in a rotation, such as new, active or retired.
-    // Compatibility with 0.5.0: its chart values do not record stages, so `wanted` is `None` for
-    // them.
-    let wanted = parse_stages(cx.var("CHART_SEAL_STAGES"));
+/// Refuses values that undo a step in the rotation of a seal key. Older values could take a key
+/// from the nodes that they now need. The chart's templates check that too, but not in a rollback
+/// or under Argo CD.
+pub(super) fn check_seal_keys(region: &Region, release: &Release, deployed: &Deployed) -> Result<(), String> {
+    if release.seal_secret.is_none() {
+        return Ok(());
+    }
 
-    for (id, set) in namespace.list(STATEFUL_SETS).await? {
+    for (id, set) in &deployed.stateful_sets {
         // A restore gives up the old nodes' data, so it does not need their keys.
-        if holds_a_node(cx) && !region.nodes.contains_key(&id) {
+        let is_given_up = release.is_held && !region.nodes.contains_key(id);
+        if is_given_up || release.has_seal_keys_of(set) {
             continue;
         }
 
-        // The Secret is named by the hash of its seal keys, so the same name means the same keys.
-        let annotations = &set["metadata"]["annotations"];
-        if annotations["secrets.pi/seal-secret"] == secret {
-            continue;
-        }
-
-        let Some(present) = parse_stages(annotations["secrets.pi/seal-stages"].as_str()) else { continue };
-        let undone = match &wanted {
+        let Some(present) = seal_stages_of(set) else { continue };
+        let undone = match &release.seal_stages {
             Some(wanted) => present.undone_by(wanted, "seal key"),
             None => Some("has other seal keys, in values of an earlier version".to_owned()),
         };
         if let Some(undone) = undone {
-            return Err(Failure::local(format!(
-                "the release {undone}, so nothing was changed. Get the latest cluster file and `keys`, run \
-                 `pi-region generate FILE`, and upgrade with its values. If the release was installed with \
-                 the wrong keys, uninstall it first. For that, or if there is no later copy, see {KEYS_GUIDE}. \
-                 {RESTORE_STEPS}"
-            )));
+            return Err(format!(
+                "the release {undone}, so nothing was changed. First check that this is the right Kubernetes \
+                 context. Get the latest cluster file and `keys`, and run `pi cluster deploy -f cluster.toml`. \
+                 If there is no later copy, or the release was installed with the wrong keys, see \
+                 {KEYS_GUIDE}.\n{}",
+                restore_steps(region)
+            ));
         }
     }
     Ok(())
-}
-
-fn parse_stages(json: Option<&str>) -> Option<Stages> {
-    serde_json::from_str(json?).ok()
 }
 
 /// Refuses to give up a running voter for a new node that could not start. A new node may format
 /// its volume only for 24 hours after `pi-region generate`, and a commit can wait longer than that
 /// for its review.
-pub(super) async fn check_new_nodes_can_start(
-    namespace: &Namespace,
+pub(super) fn check_new_nodes_can_start(
     region: &Region,
-    seen: &Observed,
-    cx: &Context,
-) -> Result {
-    let loses_a_voter = plan::leaving(region, seen).iter().any(|(_, member)| member.is_voter && member.is_up);
-    if !loses_a_voter || holds_a_node(cx) {
-        return Ok(());
-    }
-
-    // Compatibility with 0.12.0: its values do not have these times.
-    let json = cx.var("CHART_FORMAT_UNTIL").unwrap_or_default();
-    let format_until: BTreeMap<u64, String> = serde_json::from_str(json).unwrap_or_default();
-    let pods_start_by = Timestamp::now() + POD_STARTS_WITHIN;
-
-    let (mut causes, mut late_nodes) = (Vec::new(), Vec::new());
-    for (id, pod) in namespace.pods(region).await? {
-        let Some(until) = format_until.get(&id).and_then(|time| time.parse::<Timestamp>().ok()) else {
+    release: &Release,
+    deployed: &Deployed,
+    now: Timestamp,
+) -> Result<(), String> {
+    let (mut causes, mut options) = (Vec::new(), Vec::new());
+    for id in region.nodes.keys() {
+        let Some(until) = release.format_until.get(id).and_then(|time| time.parse::<Timestamp>().ok()) else {
             continue;
         };
-        let is_formatted = seen.members.contains_key(&id) || pod.runs_node;
-        if !is_formatted && until < pods_start_by {
+        let is_member = deployed.leader.as_ref().is_ok_and(|seen| seen.members.contains_key(id));
+        let is_formatted = is_member || deployed.pods.get(id).is_some_and(runs_node);
+        if !is_formatted && until < now + POD_STARTS_WITHIN {
             causes.push(format!("the new node {id} may format its volume only until {until}"));
-            late_nodes.push(format!("{}/{id}", region.name));
+            options.push(format!("--format {}/{id}", region.name));
         }
     }
-
     if causes.is_empty() {
         return Ok(());
     }
-    Err(Failure::local(format!(
-        "the release removes a running voter, but {}. That is 24 hours after `pi-region generate`, and at \
-         least one hour must be left. Nothing was changed. Run `pi-region generate cluster.toml --format {}`, \
-         apply {name}/secrets.yaml, and roll out or commit the new {name}/values.yaml",
-        causes.join(", and "),
-        late_nodes.join(" --format "),
-        name = region.name
-    )))
+
+    let (name, options) = (&region.name, options.join(" "));
+    let command = if release.is_held {
+        format!(
+            "If you still want to restore the region: `pi cluster restore -f cluster.toml -r {name} BACKUP`"
+        )
+    } else {
+        format!("Run `pi cluster deploy -f cluster.toml {options}`")
+    };
+    Err(format!(
+        "the release removes a running voter, but {}. That is 24 hours after its files were generated, and at \
+         least one hour must be left. Nothing was changed.\n\
+         {command}. If you run Helm yourself, run `pi-region generate cluster.toml {options}`, apply \
+         {name}/secrets.yaml, and use the new {name}/values.yaml",
+        causes.join(", and ")
+    ))
 }

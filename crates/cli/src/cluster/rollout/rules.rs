@@ -1,0 +1,226 @@
+//! Decides whether a Helm release may be applied to a region's namespace. The chart's hook and
+//! `pi cluster deploy` both call [`judge`], which has no side effects. Git can bring back any
+//! earlier commit, so the rules must not depend on what the operator's commands have checked.
+//!
+//! A node is *deployed* if it has a StatefulSet, and *serves* if its server runs in a ready pod.
+//! This file has the order of the rules, and those of an ordinary upgrade. `values` checks the
+//! chart's values, and `held` has the rules for a release that holds a node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use pi_cluster_file::Region;
+use pi_cluster_file::plan::{self, Observed};
+use serde_json::Value;
+
+pub(in crate::cluster) use super::pods::{is_held, pod_name, serves};
+pub(in crate::cluster) use super::values::Release;
+use super::{held, restore_steps, values};
+use crate::cluster::file::ClusterFile;
+
+/// What a region's namespace has before the release is applied. The keys are node ids.
+pub(in crate::cluster) struct Deployed {
+    pub stateful_sets: BTreeMap<u64, Value>,
+    pub pods: BTreeMap<u64, Value>,
+    /// The nodes that have a volume.
+    pub claims: BTreeSet<u64>,
+    /// The cluster that the Jobs' credential names, in the Secret `pi-rollout`.
+    pub cluster_name: Option<String>,
+    /// The members as the leader reports them, or why it does not answer.
+    pub leader: Result<Observed, String>,
+}
+
+/// What the hook must do before an accepted release is applied.
+#[derive(Debug)]
+pub(in crate::cluster) enum Verdict {
+    /// Nothing, for this reason.
+    Pass(&'static str),
+    /// Remove running members, until the region has only these nodes.
+    Shrink(Box<Region>),
+    /// Stop the nodes that are not in `nodes`, because the release is a restore or a recovery.
+    StartAgain,
+}
+
+impl Deployed {
+    /// The nodes that have a StatefulSet.
+    pub(super) fn nodes(&self) -> BTreeSet<u64> {
+        self.stateful_sets.keys().copied().collect()
+    }
+
+    /// The deployed nodes whose StatefulSets the release deletes.
+    pub(super) fn leaving(&self, region: &Region) -> Vec<u64> {
+        self.stateful_sets.keys().copied().filter(|id| !region.nodes.contains_key(id)).collect()
+    }
+
+    pub(super) fn serves(&self, id: u64) -> bool {
+        self.pods.get(&id).is_some_and(serves)
+    }
+
+    /// Whether the release adds a StatefulSet to the deployed ones, or deletes one.
+    pub(super) fn changes_nodes(&self, region: &Region) -> bool {
+        !self.stateful_sets.is_empty() && !self.stateful_sets.keys().eq(region.nodes.keys())
+    }
+}
+
+/// Whether [`judge`] depends on the leader's answer. Otherwise the hook does not ask for it, so
+/// that a release which repairs a region does not wait for that region.
+pub(super) fn needs_leader(region: &Region, release: &Release, deployed: &Deployed) -> bool {
+    deployed.changes_nodes(region) || (release.is_held && values::new_image(release, deployed).is_some())
+}
+
+/// Accepts a release, or returns the complete message of its refusal.
+pub(in crate::cluster) fn judge(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    release: &Release,
+    deployed: &Deployed,
+    now: Timestamp,
+) -> Result<Verdict, String> {
+    check_no_old_volume_starts(region, deployed)?;
+    values::check_volumes(region, release, deployed)?;
+    values::check_seal_keys(region, release, deployed)?;
+
+    if release.is_held && held::starts_again(file, region, release, deployed, now)? {
+        return Ok(Verdict::StartAgain);
+    }
+    judge_upgrade(file, region, release, deployed, now)
+}
+
+/// Refuses a file from before a restore, whose nodes would start on their old volumes. Only the
+/// claims show this if the StatefulSets are gone, as after Argo CD's Application was deleted.
+fn check_no_old_volume_starts(region: &Region, deployed: &Deployed) -> Result<(), String> {
+    if region.nodes.keys().any(|id| deployed.serves(*id)) {
+        return Ok(());
+    }
+
+    let left_volumes = &deployed.claims - &deployed.nodes();
+    let starting = Vec::from_iter(left_volumes.iter().filter(|id| region.nodes.contains_key(id)));
+    let Some(&&lowest) = starting.first() else { return Ok(()) };
+    let later = unlisted(region, deployed.claims.range(lowest..));
+    if later.is_empty() {
+        return Ok(());
+    }
+
+    Err(format!(
+        "the release starts the nodes {starting:?} on their existing volumes, but the later nodes {later:?} have \
+         volumes too, and are in neither `nodes` nor `removed`. Nothing was changed.\n\
+         If this is an earlier file, as after a revert, it would bring old data back. Do not edit it: return to \
+         the latest cluster file and values.\n\
+         Only if there is no later file, a failed upgrade has left those volumes. Add their ids to `removed`, \
+         and run `pi cluster deploy -f cluster.toml`"
+    ))
+}
+
+/// Those of `ids` that the cluster file has in neither `nodes` nor `removed`.
+pub(super) fn unlisted<'a>(region: &Region, ids: impl Iterator<Item = &'a u64>) -> Vec<u64> {
+    ids.copied().filter(|id| !region.nodes.contains_key(id) && !region.removed.contains(id)).collect()
+}
+
+/// The rules for a release after which the region continues with its data.
+fn judge_upgrade(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    release: &Release,
+    deployed: &Deployed,
+    now: Timestamp,
+) -> Result<Verdict, String> {
+    let unchanged = |why: String| why + "\nNothing was changed";
+    if let Ok(seen) = &deployed.leader {
+        plan::check(region, seen).map_err(|refusal| unchanged(file.conflict(&refusal)))?;
+    }
+    if !deployed.changes_nodes(region) {
+        return Ok(Verdict::Pass("no node is added or removed"));
+    }
+
+    let leaving = deployed.leaving(region);
+    let seen = match &deployed.leader {
+        Ok(seen) => seen,
+        // The region may be down because pods are missing, which this release may bring back.
+        Err(_) if leaving.is_empty() => {
+            return Ok(Verdict::Pass("the region does not answer, but no pod is deleted"));
+        }
+        Err(cause) => {
+            let still_serves =
+                "The value `hold` does not stop those nodes, because a node that stays still serves. ";
+            return Err(format!(
+                "the release deletes the pods of the nodes {leaving:?}, and the region cannot confirm that this \
+                 is safe. Nothing was changed. The cause: {cause}\n{}{}",
+                if release.is_held { still_serves } else { "" },
+                restore_steps(region)
+            ));
+        }
+    };
+
+    let Some(smaller) = without_new_nodes(region, seen).map_err(unchanged)? else {
+        return Ok(Verdict::Pass("no running node leaves the region"));
+    };
+    if plan::leaving(region, seen).iter().any(|(_, member)| member.is_voter && member.is_up) {
+        values::check_new_nodes_can_start(region, release, deployed, now)?;
+    }
+    Ok(Verdict::Shrink(Box::new(smaller)))
+}
+
+/// The members that the region keeps until Helm has created the new pods: the file's nodes that
+/// have already joined. `None` if all leaving nodes are down: their pods can then be deleted now,
+/// and the members replaced later. Fails if no voter would stay, or if more than one would be
+/// missing meanwhile.
+///
+/// For example, an upgrade changes the nodes 1, 2, 3 to 1, 3, 4. Node 4 has no pod yet, so the hook
+/// shrinks the region to 1 and 3, and the Job adds node 4 later. A change to 1, 4, 5 is refused.
+fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>, String> {
+    if !plan::leaving(region, seen).iter().any(|(_, member)| member.is_up) {
+        return Ok(None);
+    }
+
+    let staying = seen.voters().into_iter().filter(|id| region.nodes.contains_key(id)).count();
+    if staying == 0 || staying + 1 < region.nodes.len() {
+        return Err(format!(
+            "region {} would have only {staying} of {} voters until its new nodes have joined. Add the new \
+             nodes in one upgrade, and remove the old ones in the next, which keeps the region's data.\n\
+             {}",
+            region.name,
+            region.nodes.len(),
+            restore_steps(region)
+        ));
+    }
+
+    let mut smaller = region.clone();
+    smaller.nodes.retain(|id, _| seen.members.contains_key(id));
+    Ok(Some(smaller))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use pi_cluster_file::Cluster;
+    use pi_cluster_file::plan::Member;
+
+    use super::*;
+
+    /// The ids that stay, if a file with `lines` meets the voters 1 to `voters`.
+    fn staying(lines: &str, voters: u64, down: &[u64]) -> Result<Option<Vec<u64>>, String> {
+        let text = format!("name = 'pi'\ngateways = ['a']\n[regions.eu]\n{lines}");
+        let cluster = Cluster::parse(Path::new("cluster.toml"), &text).unwrap();
+        let (raft_address, client_address) = Default::default();
+        let voter = Member { raft_address, client_address, is_voter: true, is_up: true };
+        let members = (1..=voters).map(|id| (id, Member { is_up: !down.contains(&id), ..voter.clone() }));
+
+        let seen = Observed { members: members.collect(), ..Observed::default() };
+        let smaller = without_new_nodes(cluster.in_kubernetes().next().unwrap().0, &seen)?;
+        Ok(smaller.map(|region| region.nodes.into_keys().collect()))
+    }
+
+    #[test]
+    fn running_nodes_leave_before_their_pods_if_at_most_one_voter_is_missing_meanwhile() {
+        assert_eq!(staying("nodes = [1, 2, 3]\nremoved = [4, 5]", 5, &[]), Ok(Some(vec![1, 2, 3])));
+        assert_eq!(staying("nodes = [1, 3, 4]\nremoved = [2]", 3, &[]), Ok(Some(vec![1, 3])));
+        assert_eq!(staying("nodes = [1, 2, 3, 6, 7]\nremoved = [4, 5]", 5, &[4, 5]), Ok(None));
+
+        for (lines, voters) in [("nodes = [1, 4, 5]\nremoved = [2, 3]", 3), ("nodes = [2]\nremoved = [1]", 1)]
+        {
+            let refusal = staying(lines, voters, &[]).unwrap_err();
+            assert!(refusal.contains("Add the new nodes in one upgrade"), "{refusal}");
+        }
+    }
+}
