@@ -32,7 +32,7 @@ const WORKLOAD_CONTROLLERS: &str = "deployment,replicaset,statefulset,job,cronjo
 const CNI_PLUGINS: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
 
 /// The number of volume claims that the cluster can satisfy. A volume is never reused.
-const VOLUMES: usize = 48;
+const VOLUMES: usize = 80;
 
 /// A running cluster. Its pods end with the sandbox.
 pub struct KubeCluster {
