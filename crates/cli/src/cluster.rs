@@ -4,8 +4,10 @@
 //! | module | job |
 //! |---|---|
 //! | `machines` | `deploy`, `restart` and `restore`, for machines that `ssh` reaches |
+//! | `kubernetes` | `deploy` and `restore`, for regions in Kubernetes |
+//! | `options`, `generator`, `restore`, `pi_region` | what those commands share on both platforms |
 //! | `rollout` | the command of the Helm chart's Jobs |
-//! | `file` | the cluster file that both read, and `form -f` and `apply -f` |
+//! | `file` | the cluster file that they all read, and `form -f` and `apply -f` |
 //! | `members` | add, remove, move and drain single nodes |
 //! | `status`, `backup`, `history` | the commands of those names |
 //! | `keys` | `keys` and `rotate-key`, for a region's encryption seeds |
@@ -13,10 +15,15 @@
 
 mod backup;
 mod file;
+mod generator;
 mod history;
 mod keys;
+mod kubernetes;
 mod machines;
 mod members;
+mod options;
+mod pi_region;
+mod restore;
 mod rollout;
 mod status;
 mod wait;
@@ -33,9 +40,8 @@ use pi_types::TenantId;
 use self::file::ClusterFile;
 use self::file::form::Forming;
 use self::history::ClusterHistoryArgs;
-use self::machines::deploy::DeployArgs;
 use self::machines::restart::RestartArgs;
-use self::machines::restore::RestoreArgs;
+use self::options::{DeployArgs, RestoreArgs};
 use crate::args::{self, DataOutput, output_file};
 use crate::context::Context;
 use crate::credentials::tenants::NewTenant;
@@ -61,13 +67,19 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         ignore_warnings: bool,
     },
-    /// Make the machines and the regions' nodes match a cluster file
+    /// Make the servers and the regions' nodes match a cluster file
     ///
     /// Run this command after each edit of the file, and after each step of `pi-region rotate`. It
-    /// generates the machines' files, installs them over ssh as root or with sudo, and then adds,
-    /// replaces and removes nodes. It never forms a region, and deletes no data. Gateways change
-    /// one at a time. The exit code is 0 only if every machine is done, and no server has refused
-    /// its file. If it is interrupted, run it again.
+    /// checks the change, generates and installs the servers' files, and then adds, replaces and
+    /// removes nodes. It never forms a region, and deletes no data. If it is interrupted, run it
+    /// again.
+    ///
+    /// It reaches machines over ssh, as root or with sudo. Gateways change one at a time. The exit
+    /// code is 0 only if every machine is done, and no server has refused its file.
+    ///
+    /// In Kubernetes, it runs kubectl and Helm. Gateways get a new image last. For a formed region,
+    /// the exit code is 0 only after the rollout. With `kubernetes.gitops`, it applies only the
+    /// Secrets, and says what to commit.
     ///
     /// It uses the configuration `config` beside the file, unless you choose another one.
     Deploy(DeployArgs),
@@ -79,16 +91,17 @@ pub(crate) enum ClusterCommand {
     ///
     /// It reaches the machines and the regions as `pi cluster deploy` does.
     Restart(RestartArgs),
-    /// Replace a region by a backup, on the same machines or on new ones
+    /// Replace a region by a backup, on machines or in Kubernetes
     ///
-    /// Every change after the backup is lost. The command rehearses the restore on the machines,
-    /// and asks before it stops a node. It saves a backup of a region that still answers, and keeps
-    /// the old nodes' data on their disks. The restored region needs new node ids, and the command
-    /// prints the lines to write into the file. If it is interrupted, run it again.
+    /// Every change after the backup is lost. The command asks before it stops a node. It saves a
+    /// backup of a region that still answers, and keeps the old nodes' data on their disks. The
+    /// restored region needs new node ids, and the command prints the lines to write into the file.
+    /// If it is interrupted, run it again.
     ///
-    /// To practise, use --drill with the unchanged file.
+    /// On machines, it first rehearses the restore. To only practise there, use --drill with the
+    /// unchanged file. With `kubernetes.gitops`, it asks for two commits, and waits for each.
     ///
-    /// It reaches the machines and the region as `pi cluster deploy` does.
+    /// It reaches the servers as `pi cluster deploy` does.
     Restore(RestoreArgs),
     /// Form the new regions of a cluster file
     ///
@@ -309,9 +322,9 @@ pub(crate) struct SetQuotaArgs {
 pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
     match command {
         // These commands take their regions from a cluster file.
-        ClusterCommand::Deploy(args) => machines::deploy::run(&args, cx).await,
+        ClusterCommand::Deploy(args) => deploy(&args, cx).await,
         ClusterCommand::Restart(args) => machines::restart::run(&args, cx).await,
-        ClusterCommand::Restore(args) => machines::restore::run(&args, cx).await,
+        ClusterCommand::Restore(args) => restore(&args.with_backup(), cx).await,
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
             file::form::run(&ClusterFile::load(&path, wait, cx)?, forming, tenant, cx).await
@@ -367,6 +380,24 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         ClusterCommand::Upgrade(UpgradeCommand::Finalize { .. }) => {
             change_region(cx, members::finalize_upgrade).await
         }
+    }
+}
+
+async fn deploy(args: &DeployArgs, cx: &Context) -> Result {
+    let file = &args.load(cx)?;
+    if file.cluster.is_in_kubernetes() {
+        kubernetes::deploy::run(file, args, cx).await
+    } else {
+        machines::deploy::run(file, args, cx).await
+    }
+}
+
+async fn restore(args: &RestoreArgs, cx: &Context) -> Result {
+    let file = &args.load(cx)?;
+    if file.cluster.is_in_kubernetes() {
+        kubernetes::restore::run(file, args, cx).await
+    } else {
+        machines::restore::run(file, args, cx).await
     }
 }
 

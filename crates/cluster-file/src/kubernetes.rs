@@ -19,11 +19,28 @@ pub struct Kubernetes {
     namespace: Option<Namespace>,
     /// The DNS domain in which other regions' gateways find the nodes, instead of their Services.
     pub domain: Option<Host>,
+    /// kubectl's context for the region's Kubernetes cluster. `None` for the current one.
+    pub context: Option<String>,
+    values: Option<Vec<String>>,
+    /// Whether a tool such as Argo CD applies the chart, so that `pi` must not run `helm upgrade`.
+    #[serde(default)]
+    pub gitops: bool,
 }
 
 impl Kubernetes {
     /// The label that has a node's id, on all objects of that node.
     pub const NODE_LABEL: &str = "secrets.pi/node";
+
+    /// Prefix of the annotations in which a Secret records each CA's stage in a rotation, by CA id.
+    pub const CA_ANNOTATION: &str = "ca.secrets.pi/";
+
+    /// The operator's values files for the chart, relative to the cluster file.
+    pub fn values(&self) -> Vec<&str> {
+        match &self.values {
+            Some(files) => files.iter().map(String::as_str).collect(),
+            None => vec!["values.yaml"],
+        }
+    }
 
     /// The namespace of the Helm release.
     pub fn namespace(&self) -> &str {

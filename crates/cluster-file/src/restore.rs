@@ -125,6 +125,8 @@ pub enum Stage {
 pub struct Edit {
     nodes: BTreeMap<u64, Node>,
     removed: BTreeSet<u64>,
+    /// Whether `nodes` is a list of ids, as in Kubernetes, and not a table of machines.
+    has_only_ids: bool,
 }
 
 /// Decides how far the restore of `backup` has come.
@@ -158,7 +160,7 @@ pub fn stage(file: &Region, backup: &Backup, evidence: &Evidence) -> Stage {
     if removed == file.removed {
         return Stage::Start;
     }
-    Stage::NeedsEdit(Edit { nodes: file.nodes.clone(), removed })
+    Stage::NeedsEdit(Edit { nodes: file.nodes.clone(), removed, has_only_ids: file.kubernetes.is_some() })
 }
 
 impl InstalledNode {
@@ -182,15 +184,20 @@ impl Edit {
     pub fn with_new_ids(file: &Region, removed: &BTreeSet<u64>) -> Self {
         let removed: BTreeSet<u64> = file.nodes.keys().chain(removed).copied().collect();
         let first = removed.last().map_or(1, |highest| highest + 1);
-        Self { nodes: (first..).zip(file.nodes.values().cloned()).collect(), removed }
+        let nodes = (first..).zip(file.nodes.values().cloned()).collect();
+        Self { nodes, removed, has_only_ids: file.kubernetes.is_some() }
     }
 }
 
 impl fmt::Display for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes: Vec<_> = self.nodes.iter().map(|(id, node)| format!("{id} = {}", written(node))).collect();
-        let removed: Vec<_> = self.removed.iter().map(u64::to_string).collect();
-        write!(f, "  nodes = {{ {} }}\n  removed = [{}]", nodes.join(", "), removed.join(", "))
+        if self.has_only_ids {
+            writeln!(f, "  nodes = {:?}", Vec::from_iter(self.nodes.keys()))?;
+        } else {
+            let nodes = self.nodes.iter().map(|(id, node)| format!("{id} = {}", written(node)));
+            writeln!(f, "  nodes = {{ {} }}", Vec::from_iter(nodes).join(", "))?;
+        }
+        write!(f, "  removed = {:?}", Vec::from_iter(&self.removed))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The steps that bring a cluster into the state of its *cluster file*: a TOML file without
 //! secrets, in which the operator lists the gateways, the regions and their nodes. The crate
 //! `pi-cluster-file` parses that file. [`ClusterFile`] opens a session for each of its regions.
-//! `machines` and `rollout`, beside this module, build their commands from these steps.
+//! `machines`, `kubernetes` and `rollout`, beside this module, build their commands from these steps.
 //!
 //! A cluster runs either on *machines*, as systemd units, or in Kubernetes, as one Helm release for
 //! each region. In both cases the operator has a directory with the cluster file and these entries:
@@ -93,6 +93,13 @@ impl<'a> ClusterFile<'a> {
         })
     }
 
+    /// A copy with only the chosen regions.
+    pub(super) fn only(&self, is_chosen: impl Fn(&Region) -> bool) -> Self {
+        let mut file = self.clone();
+        file.cluster.regions.retain(|_, region| is_chosen(region));
+        file
+    }
+
     /// The path of `name` in the cluster file's directory.
     pub(super) fn beside(&self, name: &str) -> PathBuf {
         self.path.with_file_name("").join(name)
@@ -109,6 +116,11 @@ impl<'a> ClusterFile<'a> {
         region.formed_record(self.path).exists() || !region.removed.is_empty()
     }
 
+    /// Records in `formed` that the region has the nodes of the file.
+    pub(super) fn record_matching(&self, region: &Region, cx: &Context) {
+        record::mark_matching(self, region, cx);
+    }
+
     /// The prefix for this region's output lines, if any.
     pub(super) fn label<'r>(&self, region: &'r Region) -> Option<&'r str> {
         self.has_several_regions.then(|| region.name.as_str())
@@ -117,6 +129,24 @@ impl<'a> ClusterFile<'a> {
     /// The file's path, quoted for the shell, for a command that a message suggests.
     pub(super) fn quoted_path(&self) -> String {
         shell_word(&self.path.display().to_string()).to_string()
+    }
+
+    /// Uses the `config` that `pi-region generate` wrote, unless the user chose a configuration.
+    pub(super) fn operator_context(&self, cx: &Context) -> Context {
+        let generated = self.beside(CONFIG);
+        let has_chosen = cx.global.config.is_some() || cx.global.context.is_some();
+        if has_chosen || cx.var("PI_CONFIG").is_some() || !generated.exists() {
+            return cx.clone();
+        }
+        cx.with_config(generated)
+    }
+
+    /// Whether the configuration of `pi` exists. A new Git clone of the cluster file's directory
+    /// has none until `pi-region generate` has run. Without a chosen path, a chosen `--context`
+    /// counts as a configuration.
+    pub(super) fn is_configured(cx: &Context) -> bool {
+        let chosen = cx.global.config.as_deref().or(cx.var("PI_CONFIG").map(Path::new));
+        chosen.map_or(cx.global.context.is_some(), Path::exists)
     }
 
     /// Advice to use the `config` that `pi-region generate` wrote, unless the user chose another.
@@ -159,10 +189,9 @@ impl<'a> ClusterFile<'a> {
 
 /// The text of a certificate's file. Empty if it cannot be read.
 pub(super) fn read_pem(path: &Path) -> String {
-    pi_runtime::files::read_text(path).unwrap_or_default()
+    pi_auth::pem::read(path).unwrap_or_default()
 }
 
 /// The advice for a region that has had data, although its nodes have none.
 const RESTORE: &str = "If other nodes still have their disks, start them. If all disks are lost, restore a backup \
-     with `pi cluster restore -f FILE -r REGION BACKUP`, or in Kubernetes with `pi-region restore` \
-     (/usr/share/doc/pi-secrets/operating/backups.md)";
+     with `pi cluster restore -f FILE -r REGION BACKUP` (/usr/share/doc/pi-secrets/operating/backups.md)";

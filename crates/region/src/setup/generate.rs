@@ -37,7 +37,7 @@ use super::{clients, disk, import, kubernetes, operator, restore, servers, shipp
 /// The generated files that contain keys, and backups, as lines of `.gitignore`. The last rule also
 /// covers a backup that is unfinished or was set aside, such as `NAME.pibackup.revision-7`.
 const IGNORED: [&str; 6] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml", "*.pibackup*"];
-const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region";
+const HELM_GUIDE: &str = "/usr/share/doc/pi-secrets/reference/helm.md";
 
 /// The options of the command line.
 #[derive(Default)]
@@ -134,10 +134,10 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     // A restore applies the Secrets only after the values.
     if options.backup.is_some() && directory.cluster.is_in_kubernetes() {
         return Ok(format!(
-            "{text}{NEXT} roll out or commit the values, with a new node in `hold`: {RESTORE_GUIDE}\n"
+            "{text}{NEXT} roll out or commit the values, with a new node in `hold`: {HELM_GUIDE}\n"
         ));
     }
-    Ok(text + &directory.next_steps("", None))
+    Ok(text + &directory.next_step(""))
 }
 
 /// A checked cluster file, and the keys next to it.
@@ -251,15 +251,14 @@ impl<'a> Directory<'a> {
         Ok(())
     }
 
-    /// The lines with the commands that bring the files to the servers. On machines, `options` is
-    /// appended to `pi cluster deploy`. In Kubernetes, each region has a line, or `only` that one.
-    pub(super) fn next_steps(&self, options: &str, only: Option<&RegionName>) -> String {
+    /// The line with the command that brings the files to the servers. `options` is appended to
+    /// `pi cluster deploy`.
+    pub(super) fn next_step(&self, options: &str) -> String {
+        let deploy = format!("{NEXT} `pi cluster deploy -f {}{options}`", shell_path(self.file));
         if self.cluster.is_in_kubernetes() {
-            let chosen =
-                Release::all(&self.cluster).filter(|it| only.is_none_or(|name| *name == it.region.name));
-            return chosen.map(|release| release.next_steps(self.dir())).collect();
+            return format!("{deploy}. If you run Helm yourself: {HELM_GUIDE}\n");
         }
-        format!("{NEXT} `pi cluster deploy -f {}{options}`\n", shell_path(self.file))
+        deploy + "\n"
     }
 }
 

@@ -17,7 +17,6 @@ use pi_auth::Grant;
 use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
 use pi_cluster_file::layout::{KEYS, KeyPaths, ROLLOUT};
-use pi_cluster_file::phrases::NEXT;
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Gateway, Host, Kubernetes, Region};
 use pi_runtime::errln;
@@ -32,8 +31,6 @@ use super::keys::Keys;
 use super::output::Output;
 use super::stages::Rotated;
 
-/// Prefix of the annotations in which a Secret records each CA's stage in a rotation, by CA id.
-const CA_ANNOTATION: &str = "ca.secrets.pi/";
 const GENERATED: &str = "Written by `pi-region generate`; do not edit.";
 
 /// A region of a cluster file with its gateways, as one Helm release.
@@ -119,7 +116,8 @@ impl<'a> Release<'a> {
     /// The text of `secrets.yaml`. It has no Namespace object, because `kubectl delete -f` would
     /// delete the volumes with it.
     fn secrets_yaml(&self, secrets: &[Secret], cas: &Stages) -> Result<String> {
-        let annotations = cas.0.iter().map(|(id, stage)| (format!("{CA_ANNOTATION}{id}"), *stage));
+        let annotations =
+            cas.0.iter().map(|(id, stage)| (format!("{}{id}", Kubernetes::CA_ANNOTATION), *stage));
         let annotations = serde_json::to_string(&Stages(annotations.collect()))?;
 
         let mut text = format!("# Contains private keys. {GENERATED}\n");
@@ -143,16 +141,6 @@ impl<'a> Release<'a> {
                  (/usr/share/doc/pi-secrets/operating/kubernetes-keys.md)"
             );
         }
-    }
-
-    /// The commands that follow `generate`, which wrote below `dir`.
-    pub(super) fn next_steps(&self, dir: &Path) -> String {
-        let dir = dir.join(self.region.name.as_str());
-        let dir = dir.display();
-        format!(
-            "{NEXT} apply {dir}/secrets.yaml with kubectl, and pass {dir}/values.yaml to helm: \
-             /usr/share/doc/pi-secrets/operating/kubernetes.md\n"
-        )
     }
 
     /// The Jobs' credential with their connection settings. Creates it if it is missing.

@@ -15,12 +15,14 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
+use pi_cluster_file::stages::Stages;
 use pi_types::RegionName;
 use pi_types::terminal::shell_word;
 
 use super::generate::{self, Directory};
+use super::keys::Keys;
+use super::steps_back::StepsBack;
 
-const KUBERNETES_KEYS: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
 /// The refusal of `abandon` outside of a rotation.
 const NO_ROTATION: &str = "no rotation is under way, so nothing was changed. After `retire` there is no way \
      back: to replace the new key, rotate again";
@@ -107,6 +109,22 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     ))
 }
 
+/// What the `stages` of a server become by the steps back that `abandon` has recorded beside `file`.
+/// Kubernetes keeps no list of the steps that it has taken, so all of them count.
+pub(crate) fn after_steps_back(
+    file: &Path,
+    kind: Kind,
+    region: &RegionName,
+    stages: Stages,
+) -> Result<Stages> {
+    let keys = Keys::beside(file);
+    let list = match kind {
+        Kind::SealKey => keys.seal_steps_back(region),
+        Kind::Ca => keys.ca_steps_back(),
+    };
+    Ok(StepsBack::read(&list)?.applied_to(stages, &StepsBack::default()))
+}
+
 impl Rotation<'_> {
     /// The command of a step, in backticks.
     fn command(&self, step: Step) -> String {
@@ -125,13 +143,6 @@ impl Rotation<'_> {
 
     /// The line with the commands that bring a step to the servers.
     fn how_to_install(&self) -> String {
-        let next_steps = |options| self.directory.next_steps(options, self.options.region);
-        match self.options.step {
-            Step::Abandon if self.directory.cluster.is_in_kubernetes() => {
-                format!("First remove the chart's check: {KUBERNETES_KEYS}\n{}", next_steps(""))
-            }
-            Step::Abandon => next_steps(" --step-back"),
-            _ => next_steps(""),
-        }
+        self.directory.next_step(if self.options.step == Step::Abandon { " --step-back" } else { "" })
     }
 }

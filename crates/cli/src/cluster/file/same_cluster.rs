@@ -14,16 +14,20 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl ClusterFile<'_> {
-    /// Refuses a region whose nodes trust none of the present or earlier CAs in `keys`. The CA in
-    /// the configuration of `pi` proves nothing, because it may be a public one.
-    pub(super) fn check_same_cluster(&self, status: &InspectRegionResponse, cx: &Context) -> Result {
+    /// The ids of the present and the earlier CAs in `keys`.
+    pub(crate) fn known_cas(&self) -> Vec<u64> {
         let paths = self.keys().ca_dir().read_dir().into_iter().flatten().flatten().map(|it| it.path());
         let pem: String = paths
             .filter(|it| it.extension() == Some("crt".as_ref()))
             .map(|it| read_pem(&it) + "\n")
             .collect();
-        let known = Vec::from_iter(Description::all(&pem).map(|ca| ca.ca_id()));
+        Description::all(&pem).map(|ca| ca.ca_id()).collect()
+    }
 
+    /// Refuses a region whose nodes trust none of the present or earlier CAs in `keys`. The CA in
+    /// the configuration of `pi` proves nothing, because it may be a public one.
+    pub(super) fn check_same_cluster(&self, status: &InspectRegionResponse, cx: &Context) -> Result {
+        let known = self.known_cas();
         let loaded = status.nodes.iter().filter_map(|node| node.status.as_ref()?.loaded.as_ref());
         let trusted = Vec::from_iter(loaded.flat_map(|loaded| &loaded.trusted_cas));
         // If either list is empty, there is nothing to compare, and the region is accepted.

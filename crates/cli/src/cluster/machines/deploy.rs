@@ -17,11 +17,8 @@
 //!   voters keeps running.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use futures::future::{join_all, try_join_all};
 use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::plan::{self, Observed};
@@ -31,57 +28,20 @@ use pi_types::RegionName;
 
 use super::gateways::Gateways;
 use super::installer::{self, InstallOptions, Installer};
-use super::pi_region::{self, DESCRIBE_NODE};
+use super::pi_region::DESCRIBE_NODE;
 use super::{accepted, dial};
-use crate::args;
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::file::{ClusterFile, apply};
+use crate::cluster::options::DeployArgs;
 use crate::cluster::wait::RetryDeadline;
+use crate::cluster::{generator, pi_region};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-
-/// `pi cluster deploy`.
-#[derive(Debug, Args)]
-pub(crate) struct DeployArgs {
-    /// The cluster file. With -r, only the machines of those regions and the gateways are changed
-    #[arg(short = 'f', long = "filename", value_name = "FILE")]
-    file: PathBuf,
-    /// Create the keys of a new cluster or a new region
-    #[arg(long)]
-    new: bool,
-    /// Renew all certificates, even those that are not due
-    #[arg(long)]
-    renew: bool,
-    /// The CA's key, if it is not keys/ca/ca.key
-    #[arg(long, value_name = "FILE")]
-    ca_key: Option<PathBuf>,
-    /// Allow formatting the empty disk of a node that has never joined its region. Can be repeated
-    #[arg(long, value_name = "[REGION/]ID")]
-    format: Vec<String>,
-    /// Replace configurations that were written or changed by hand. The machines keep a copy
-    #[arg(long)]
-    take_over: bool,
-    /// Let the machines undo the step of a rotation, after `pi-region rotate KEY abandon`
-    #[arg(long)]
-    step_back: bool,
-    /// Only show what would change on the machines and in the regions
-    #[arg(long)]
-    dry_run: bool,
-    /// How long to wait for a machine, or for a region without progress
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = args::timeout)]
-    wait: Duration,
-}
 
 /// The members of the regions that have answered.
 type Running = BTreeMap<RegionName, Observed>;
 
 impl DeployArgs {
-    fn generate_options(&self) -> Vec<OsString> {
-        let flags = [self.new.then_some("--new"), self.renew.then_some("--renew")];
-        let formats = self.format.iter().map(|node| format!("--format={node}"));
-        flags.into_iter().flatten().map(str::to_owned).chain(formats).map(OsString::from).collect()
-    }
-
     /// The options of `pi-region install`. `set_aside` is the result of `displaced_nodes`.
     fn install<'a>(&self, set_aside: BTreeMap<&'a Host, Vec<u64>>) -> InstallOptions<'a> {
         let flags = [self.take_over.then_some("--take-over"), self.step_back.then_some("--step-back")];
@@ -94,8 +54,7 @@ impl DeployArgs {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
-    let file = &ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
+pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context) -> Result {
     let installer = Installer::new(file, args.ca_key.as_deref());
     if cx.dry_run.is_set() {
         return preview(&installer, args, &file.operator_context(cx)).await;
@@ -106,13 +65,13 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
     // so that a refused file changes nothing.
     let generates_first = !file.beside(CONFIG).exists();
     if generates_first {
-        installer.generate(&["generate"], &args.generate_options(), cx).await?;
+        installer.generator.generate(&args.generate_options(), cx).await?;
     }
     let cx = &file.operator_context(cx);
     let running = check_regions(file, cx).await?;
     let install = args.install(displaced_nodes(file, &running, cx).await?);
     if !generates_first {
-        installer.generate(&["generate"], &args.generate_options(), cx).await?;
+        installer.generator.generate(&args.generate_options(), cx).await?;
     }
 
     // A region counts as formed if it has answered, or if local files say so.
@@ -123,7 +82,7 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
     if outcome.is_ok() && formed.cluster.regions.len() < file.cluster.regions.len() {
         tasks.insert(0, format!("Form the new regions: `pi cluster form -f {}`", file.quoted_path()));
     }
-    installer::print_tasks(&tasks, cx);
+    generator::print_tasks(&tasks, cx);
     outcome
 }
 

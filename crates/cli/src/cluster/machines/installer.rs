@@ -8,40 +8,31 @@
 //!    standard input. It installs the content, and starts or reloads the servers. It reports a
 //!    setting that needs a restart, and leaves that restart to the operator.
 //!
-//! [`Installer`] also notes what has changed, so that the command can end with the operator's
-//! remaining tasks: restart the servers, save `keys`, or commit the records in `formed`.
+//! [`Installer`] also notes whether the servers need a restart, so that the command can end with
+//! that task.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
 
 use pi_cluster_file::Host;
-use pi_cluster_file::layout::{FORMED, HOSTS, KEYS};
-use pi_cluster_file::phrases::{NEXT, NOTHING_CHANGED};
+use pi_cluster_file::layout::HOSTS;
 
 use super::gateways::Gateways;
-use super::pi_region::{self, Installed};
-use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Printed, Unit};
+use super::pi_region::Installed;
+use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Unit};
 use crate::cluster::file::ClusterFile;
+use crate::cluster::generator::{Generator, modified_times};
+use crate::cluster::pi_region::Printed;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-
-/// Where a dry run writes its generated files, relative to the cluster file. They include a copy of
-/// `keys`, so they go below `hosts`, which Git ignores.
-const PREVIEW_DIR: &str = "hosts/.dry-run";
 
 /// Generates and installs the files of one cluster file.
 pub(super) struct Installer<'a> {
     pub file: &'a ClusterFile<'a>,
-    /// The value of `--ca-key`.
-    ca_key: Option<&'a Path>,
-    /// The directory `keys` at the start of the command. If it changes, it needs a new copy.
-    keys_before: ModifiedTimes,
-    /// The directory `formed` at the start of the command. If it changes, it needs a commit.
-    formed_before: ModifiedTimes,
+    pub generator: Generator<'a>,
     /// Whether any machine has reported a setting that takes effect only after a restart.
     needs_restart: Cell<bool>,
     /// Whether a gateway still serves a region that the file no longer lists. A restart ends that.
@@ -60,52 +51,10 @@ pub(super) struct InstallOptions<'a> {
     pub expected_warnings: &'static [&'static str],
 }
 
-/// When each file below a directory was last written.
-type ModifiedTimes = BTreeMap<PathBuf, Option<SystemTime>>;
-
 impl<'a> Installer<'a> {
     pub(super) fn new(file: &'a ClusterFile<'a>, ca_key: Option<&'a Path>) -> Self {
-        // An interrupted dry run may have left its copy of the keys.
-        _ = fs::remove_dir_all(file.beside(PREVIEW_DIR));
-
-        let (keys_before, formed_before) =
-            (modified_times(&file.beside(KEYS)), modified_times(&file.beside(FORMED)));
-        Self {
-            file,
-            ca_key,
-            keys_before,
-            formed_before,
-            needs_restart: Cell::new(false),
-            drops_region: Cell::new(false),
-        }
-    }
-
-    /// Runs `pi-region generate` or `pi-region rotate` (`command`) locally, and prints its output.
-    pub(super) async fn generate(&self, command: &[&str], options: &[OsString], cx: &Context) -> Result {
-        let before = modified_times(&self.file.beside(KEYS));
-        let printed = self.run_generate(command, options).await;
-        if modified_times(&self.file.beside(KEYS)) != before {
-            cx.changes.record_setup();
-        }
-
-        // Hide the line "Next: …", which would suggest the command that is already running, and the
-        // line "Nothing changed". Every other line reports a change.
-        let printed = printed?;
-        let is_shown = |line: &&str| ![NEXT, NOTHING_CHANGED].iter().any(|start| line.starts_with(start));
-        printed.err.lines().for_each(|line| cx.show(line));
-        for line in printed.out.lines().filter(is_shown) {
-            cx.changes.record_setup();
-            cx.line(line.to_owned());
-        }
-        Ok(())
-    }
-
-    async fn run_generate(&self, command: &[&str], options: &[OsString]) -> Result<Printed> {
-        let ca_key = self.ca_key.map(|path| option("--ca-key", path));
-        let mut words: Vec<&OsStr> = command.iter().map(OsStr::new).collect();
-        words.extend(options.iter().chain(&ca_key).map(OsString::as_os_str));
-        words.extend([OsStr::new("--"), self.file.path.as_os_str()]);
-        pi_region::run(&words).await
+        let generator = Generator::new(file, ca_key);
+        Self { file, generator, needs_restart: Cell::new(false), drops_region: Cell::new(false) }
     }
 
     /// Runs `pi-region generate` without options, after the members have changed. That drops the
@@ -113,7 +62,7 @@ impl<'a> Installer<'a> {
     /// changed.
     pub(super) async fn generate_again(&self, cx: &Context) -> Result<bool> {
         let before = modified_times(&self.file.beside(HOSTS));
-        self.generate(&["generate"], &[], cx).await?;
+        self.generator.generate(&[], cx).await?;
         Ok(modified_times(&self.file.beside(HOSTS)) != before)
     }
 
@@ -219,31 +168,15 @@ impl<'a> Installer<'a> {
         install: &InstallOptions<'_>,
         cx: &Context,
     ) -> Result<BTreeMap<&'a Host, Printed>> {
-        let dir = self.file.beside(PREVIEW_DIR);
-        let previews = async {
-            let options = [options, &[option("--preview", &dir)]].concat();
-            let generated = self.run_generate(&["generate"], &options).await;
+        let preview = self.generator.preview(options).await?;
+        preview.show_warnings(cx);
 
-            // The operator must repair the original files, not their copies.
-            let of_originals = |text: &str| text.replace(&format!("{PREVIEW_DIR}/"), "");
-            let generated =
-                generated.map_err(|failure| Failure::local(of_originals(&failure.to_string())))?;
-            of_originals(&generated.err).lines().for_each(|line| cx.show(line));
-
-            let work = async |machine| install.run(machine, &dir.join(HOSTS), &["--dry-run"]).await;
-            ssh::on_each(self.file.machines(), cx, work).await
-        };
-        let previews = previews.await;
-
-        _ = fs::remove_dir_all(&dir);
-        // Remove `hosts` if only the preview has used it. `remove_dir` fails unless it is empty.
-        _ = fs::remove_dir(self.file.beside(HOSTS));
-        previews
+        let work = async |machine| install.run(machine, &preview.dir.join(HOSTS), &["--dry-run"]).await;
+        ssh::on_each(self.file.machines(), cx, work).await
     }
 
     /// The operator's tasks that follow from this run's changes.
     pub(super) fn tasks(&self) -> Vec<String> {
-        let (keys, formed) = (self.file.beside(KEYS), self.file.beside(FORMED));
         let mut tasks = Vec::new();
         let restart = format!("`pi cluster restart -f {}`", self.file.quoted_path());
         if self.drops_region.get() {
@@ -254,15 +187,7 @@ impl<'a> Installer<'a> {
         } else if self.needs_restart.get() {
             tasks.push(format!("Restart the servers: {restart}"));
         }
-        if modified_times(&keys) != self.keys_before {
-            tasks.push(format!(
-                "Save a new copy of {}, apart from the nodes and their backups",
-                keys.display()
-            ));
-        }
-        if modified_times(&formed) != self.formed_before {
-            tasks.push(format!("Commit {} and {}", self.file.path.display(), formed.display()));
-        }
+        tasks.extend(self.generator.tasks());
         tasks
     }
 }
@@ -284,11 +209,6 @@ impl InstallOptions<'_> {
     }
 }
 
-/// `NAME=PATH` as one word, because the path may start with a dash.
-pub(super) fn option(name: &str, path: &Path) -> OsString {
-    [OsStr::new(name), path.as_os_str()].join(OsStr::new("="))
-}
-
 /// Prints a machine's output, with its name in every line.
 pub(super) fn show(host: &Host, printed: &Printed, cx: &Context) {
     let named = |line: &str| {
@@ -296,24 +216,4 @@ pub(super) fn show(host: &Host, printed: &Printed, cx: &Context) {
     };
     printed.err.lines().for_each(|line| cx.note(&named(line)));
     cx.lines(printed.out.lines().map(named));
-}
-
-/// Prints the operator's remaining tasks, if there are any.
-pub(super) fn print_tasks(tasks: &[String], cx: &Context) {
-    if !tasks.is_empty() {
-        cx.note(&format!("Next steps:\n- {}", tasks.join("\n- ")));
-    }
-}
-
-/// Reads the times of all files below `dir`. Comparing two results shows whether anything was
-/// written in between. A missing directory counts as empty.
-fn modified_times(dir: &Path) -> ModifiedTimes {
-    let mut found = ModifiedTimes::new();
-    for entry in dir.read_dir().into_iter().flatten().flatten() {
-        match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => found.extend(modified_times(&entry.path())),
-            metadata => _ = found.insert(entry.path(), metadata.and_then(|it| it.modified()).ok()),
-        }
-    }
-    found
 }

@@ -1,22 +1,16 @@
-//! Calls the program `pi-region`, on this machine and on the cluster's, and parses what it prints.
-//! Besides being the node's server, it has the subcommands that handle keys and data on disk:
-//! `generate`, `install`, `describe` and `restore`. `pi cluster deploy` and `restore` are built on
-//! them.
+//! Parses what the program `pi-region` prints on a cluster's machines. Besides being the node's
+//! server, it has the subcommands that handle keys and data on disk: `install`, `describe` and
+//! `restore`. `pi cluster deploy` and `restore` are built on them.
 //!
 //! The machines may have other releases than `pi`, so the parsers look only for JSON and for
 //! [`pi_cluster_file::phrases`].
 
-use std::ffi::OsStr;
-use std::path::Path;
-use std::process::Stdio;
-
 use pi_cluster_file::phrases::{GATEWAY_NAME, KEY_NOT_CHECKED, NEEDS_RESTART, UNTIL_RESTART};
 use pi_cluster_file::restore::InstalledNode;
-use serde::de::DeserializeOwned;
-use tokio::process::Command;
 
-use super::ssh::{Machine, NODE, Printed};
-use crate::failure::{Failure, Result};
+use super::ssh::{Machine, NODE};
+use crate::cluster::pi_region::{Printed, description};
+use crate::failure::Result;
 
 /// The configuration of an installed node.
 pub(super) const NODE_CONFIG: &str = "/etc/pi-region.toml";
@@ -53,37 +47,6 @@ pub(super) fn has_checked_key(printed: &Printed) -> bool {
 /// Asks a machine which node it has.
 pub(super) async fn installed_node(machine: Machine<'_>) -> Result<Option<InstalledNode>> {
     description(&machine.run(&DESCRIBE_NODE, None).await?)
-}
-
-/// Parses the JSON that `pi-region` has printed. A login script may have printed other lines.
-pub(super) fn description<T: DeserializeOwned>(printed: &Printed) -> Result<T> {
-    let json = printed.out.lines().rfind(|line| line.starts_with('{') || *line == "null");
-    serde_json::from_str(json.ok_or_else(|| printed.instead_of(NODE))?).map_err(|cause| {
-        Failure::local(format!(
-            "cannot read the output of `pi-region describe`: {cause}. Install the same version of pi and pi-region"
-        ))
-    })
-}
-
-/// Runs `pi-region describe WHAT` for a cluster file and a backup.
-pub(super) async fn describe(what: &str, file: &Path, backup: &Path) -> Result<Printed> {
-    let command = ["describe", what, "--"].map(OsStr::new);
-    run(&[&command[..], &[file.as_os_str(), backup.as_os_str()]].concat()).await
-}
-
-/// Runs `pi-region` on this machine: the one beside `pi`, or else the one on `PATH`.
-pub(super) async fn run(words: &[&OsStr]) -> Result<Printed> {
-    let beside = std::env::current_exe().ok().map(|pi| pi.with_file_name(NODE)).filter(|path| path.exists());
-    let mut command = Command::new(beside.unwrap_or_else(|| NODE.into()));
-    let output = command.args(words).stdin(Stdio::null()).output().await.map_err(|cause| {
-        Failure::local(format!(
-            "cannot run pi-region: {}. Install the package pi-secrets on this machine, too. It starts no server",
-            pi_client::plain(&cause)
-        ))
-    })?;
-
-    let printed = Printed::from(&output);
-    if output.status.success() { Ok(printed) } else { Err(Failure::local(printed.err.trim())) }
 }
 
 #[cfg(test)]

@@ -58,8 +58,19 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     if args.gateways && has_regions {
         return Err(Failure::usage("gateways serve all regions. Use either --gateways or -r"));
     }
-    let file = &ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
+    let file = &ClusterFile { manages_machines: true, ..ClusterFile::load(&args.file, args.wait, cx)? };
+    if file.cluster.is_in_kubernetes() {
+        return Err(Failure::usage(format!(
+            "{} describes a region in Kubernetes, and this command is for machines. To restart the servers, \
+             change an annotation in the values `node.podAnnotations` and `gateway.podAnnotations`, and run \
+             `pi cluster deploy -f {}`",
+            file.path.display(),
+            file.quoted_path()
+        )));
+    }
     let cx = &file.operator_context(cx);
+    // Without the configured CAs, the checks of the gateways could not run.
+    file.trusted_cas(cx)?;
     // The servers to restart: no nodes with `--gateways`, and no gateways with `-r`.
     let mut chosen = file.only(|_| !args.gateways);
     chosen.cluster.gateways.retain(|_| !has_regions);

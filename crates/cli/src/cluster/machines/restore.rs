@@ -27,37 +27,34 @@
 //! - All checks and the confirmation prompt come before the first change of a machine.
 //! - The old nodes' data is set aside, never deleted.
 
-mod advice;
 mod find_old_nodes;
 mod rehearsal;
 mod replace;
 mod running;
 mod source;
-mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::phrases::{ADDS_RETIRED_KEY, NOT_STARTED};
 use pi_cluster_file::restore::{self, Answer, Evidence, InstalledNode, Stage};
 use pi_cluster_file::{Host, Region};
 use pi_types::terminal::shell_path;
 
-use self::advice::Advice;
 use self::find_old_nodes::OldNodes;
 use self::running::{Running, has_leader, member_ids};
 use self::source::{Replaced, Source};
 use super::gateways;
-use super::installer::{self, InstallOptions, Installer};
+use super::installer::{InstallOptions, Installer};
 use super::pi_region;
 use super::ssh::{self, Machine, NODE};
-use crate::args;
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::file::{ClusterFile, apply};
+use crate::cluster::generator;
+use crate::cluster::options::RestoreArgs;
+use crate::cluster::restore::advice::Advice;
+use crate::cluster::restore::{confirm, generate_options, undo};
 use crate::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -67,37 +64,6 @@ const FOUND_WITHIN: Duration = Duration::from_secs(10);
 /// The warnings of `pi-region install` that are hidden, because the restore itself causes them: a
 /// node gets a retired key back, or is not started because the restore has disabled its unit.
 const EXPECTED_WARNINGS: [&str; 2] = [ADDS_RETIRED_KEY, NOT_STARTED];
-
-/// `pi cluster restore`.
-#[derive(Debug, Args)]
-pub(crate) struct RestoreArgs {
-    /// The cluster file
-    #[arg(short = 'f', long = "filename", value_name = "FILE")]
-    file: PathBuf,
-    /// The backup file, on this machine
-    #[arg(value_name = "BACKUP")]
-    backup: PathBuf,
-    /// The CA's key, if it is not keys/ca/ca.key
-    #[arg(long, value_name = "FILE")]
-    ca_key: Option<PathBuf>,
-    /// Replace configurations that were written or changed by hand. The machines keep a copy
-    #[arg(long)]
-    take_over: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
-    /// Only run the checks and the rehearsal, and show what is lost and what comes back
-    #[arg(long)]
-    dry_run: bool,
-    /// Practise with the unchanged file: restore into a scratch directory on the first node's
-    /// machine, and open every secret. It stops nothing, and exits with 0 only if all open
-    #[arg(long)]
-    drill: bool,
-    /// How long to wait for a machine, or for the region without progress. Restoring the backup
-    /// gets ten times as long
-    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = args::timeout)]
-    wait: Duration,
-}
 
 /// One run of the command.
 struct Restore<'a> {
@@ -113,15 +79,11 @@ struct Restore<'a> {
 type Nodes<'a> = Vec<(&'a Host, InstalledNode)>;
 
 /// Runs the command.
-pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
-    if cx.global.region.len() != 1 {
-        return Err(Failure::usage("a restore works on one region at a time. Specify it with -r REGION"));
-    }
-    let file = &ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
+pub(crate) async fn run(file: &ClusterFile<'_>, args: &RestoreArgs, cx: &Context) -> Result {
     // Loading keeps only the region that `-r` names, and fails if the file lacks it.
     let region = file.cluster.regions.values().next().expect("the file has the chosen region");
     let begun = Instant::now();
-    let source = Source::read(file, region, &args.backup).await?;
+    let source = Source::read(file, region, args.backup()).await?;
     if args.drill {
         return source.drill(begun, cx).await;
     }
@@ -212,7 +174,7 @@ impl<'a> Restore<'a> {
             cx.line(format!("region/{} would be restored (dry run)", region.name));
             return Ok(());
         }
-        self.confirm(cx)?;
+        confirm(region, args, cx)?;
 
         self.generate(cx).await?;
         let running = old.running;
@@ -273,17 +235,8 @@ impl<'a> Restore<'a> {
         self.finish(" by an earlier run", old, &self.context_for(&members, old.running, cx)).await
     }
 
-    /// The options of `pi-region generate`. A *seal key* protects the region's encryption keys, and
-    /// a backup from before its rotation needs the earlier, *retired* one. `--backup` gives the
-    /// nodes that key. `--format` lets the new nodes start empty, which confirms that the old
-    /// nodes' data is given up.
-    fn generate_options(&self) -> Vec<OsString> {
-        let formats = self.region.nodes.keys().map(|id| format!("--format={}/{id}", self.region.name).into());
-        [installer::option("--backup", &self.args.backup)].into_iter().chain(formats).collect()
-    }
-
     async fn generate(&self, cx: &Context) -> Result {
-        self.installer.generate(&["generate"], &self.generate_options(), cx).await
+        self.installer.generator.generate(&generate_options(self.region, self.source.path), cx).await
     }
 
     /// The options of `pi-region install`. If a new node's machine still has a removed node,
@@ -303,7 +256,8 @@ impl<'a> Restore<'a> {
         let elsewhere = old.on_other_machines(backup, cx).await?;
 
         // A dry run of generating and installing, in which every machine checks its new files.
-        let previewed = self.installer.preview(&self.generate_options(), &self.install_options(), cx).await;
+        let options = generate_options(self.region, self.source.path);
+        let previewed = self.installer.preview(&options, &self.install_options(), cx).await;
         previewed.inspect_err(|_| gateways.advise_on_dead_machines(cx))?;
         gateways.check_certificates(cx).await?;
 
@@ -371,18 +325,6 @@ impl<'a> Restore<'a> {
         }
     }
 
-    fn confirm(&self, cx: &Context) -> Result {
-        let name = self.region.name.as_str();
-        let question = format!("To replace region {name} by the backup, type its name:");
-        let types_name = || cx.interactive() && cx.ask(&question) == name;
-        if self.args.yes || types_name() {
-            return Ok(());
-        }
-        Err(Failure::local(
-            "the restore was not confirmed, so nothing was changed. Type the region's name on a terminal, or add --yes",
-        ))
-    }
-
     /// Step 5: starts any new node that is stopped, lets the others join the restored one, and
     /// removes the old addresses and keys. `when` ends the line that reports the success.
     async fn finish(&self, when: &str, old: &OldNodes<'_>, cx: &Context) -> Result {
@@ -395,12 +337,11 @@ impl<'a> Restore<'a> {
         apply::run(file, cx).await?;
 
         // Retire the old seal key that was brought back for the backup. If a rotation of the seal
-        // key is under way, the rotation's last step retires it instead. Despite its name,
-        // `Installer::generate` runs the subcommand that it is given: here `pi-region rotate`.
+        // key is under way, the rotation's last step retires it instead.
         if self.source.backup.needs_retired_key && !self.source.backup.is_rotating {
             let options =
                 [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
-            let retired = self.installer.generate(&["rotate", "seal-key", "retire"], &options, cx).await;
+            let retired = self.installer.generator.run(&["rotate", "seal-key", "retire"], &options, cx).await;
             // `failure` may advise `--force`, an option of `pi-region rotate` that a restore lacks.
             retired.map_err(|failure| {
                 Failure::local(format!(
@@ -419,7 +360,7 @@ impl<'a> Restore<'a> {
         let install = async |machine| self.installer.install_and_check(machine, &options, cx).await;
         ssh::on_each(file.machines(), cx, install).await?;
 
-        cx.line(format!("region/{name} restored from {}{when}", self.args.backup.display()));
+        cx.line(format!("region/{name} restored from {}{when}", self.source.path.display()));
 
         let mut tasks = self.advice.tasks(&old.dropped_hosts());
         tasks.extend(self.installer.tasks());
@@ -428,7 +369,7 @@ impl<'a> Restore<'a> {
             "When you need neither the old nodes' data nor their audit trails, delete `.set-aside` in each node's \
              data directory. It keeps even purged payloads".to_owned(),
         );
-        installer::print_tasks(&tasks, cx);
+        generator::print_tasks(&tasks, cx);
         Ok(())
     }
 

@@ -22,6 +22,7 @@ use pi_types::terminal::shell_word;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
+use crate::cluster::pi_region::Printed;
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
 
@@ -74,12 +75,6 @@ pub(super) struct Machine<'a> {
     pub file: &'a Path,
     /// How long one command may take.
     pub wait: Duration,
-}
-
-/// What a program has printed.
-pub(super) struct Printed {
-    pub out: String,
-    pub err: String,
 }
 
 /// The state of a systemd unit.
@@ -266,29 +261,6 @@ async fn output_of(mut ssh: Command, mut input: impl AsyncRead + Unpin) -> std::
     tokio::select! {
         output = child.wait_with_output() => output,
         never = send => never,
-    }
-}
-
-impl Printed {
-    /// Both streams. A login that refuses the command may give its reason on either.
-    pub(super) fn all(&self) -> String {
-        format!("{}\n{}", self.err.trim(), self.out).trim().to_owned()
-    }
-
-    /// The error for a login that has succeeded without the output of `command`.
-    pub(super) fn instead_of(&self, command: &str) -> Failure {
-        Failure::local(format!(
-            "the login printed {:?} instead of the result of `{command}`. Set a user in ~/.ssh/config \
-             who may run commands",
-            self.all()
-        ))
-    }
-}
-
-impl From<&Output> for Printed {
-    fn from(output: &Output) -> Self {
-        let text = |bytes| String::from_utf8_lossy(bytes).replace('\r', "");
-        Self { out: text(&output.stdout).trim_start().to_owned(), err: text(&output.stderr) }
     }
 }
 

@@ -14,9 +14,10 @@ use pi_cluster_file::Host;
 use pi_cluster_file::restore::{Opened, Rehearsal};
 use pi_types::duration::span;
 
-use super::super::pi_region;
+use super::super::pi_region::has_checked_key;
 use super::super::ssh::{self, Machine, NODE};
 use super::source::{Replaced, Source, with_restore_timeout};
+use crate::cluster::pi_region;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -160,7 +161,7 @@ impl<'a> Source<'a> {
     async fn opens_on_old_node(&self, old: &Replaced) -> Result<bool> {
         for host in &old.hosts {
             let printed = self.restore_on(self.file.machine(host), &["--dry-run"]).await?;
-            if pi_region::has_checked_key(&printed) {
+            if has_checked_key(&printed) {
                 return Ok(true);
             }
         }

@@ -7,13 +7,13 @@ use std::path::Path;
 use pi_cluster_file::restore::Backup;
 use pi_cluster_file::{Host, Region};
 
-use super::super::pi_region::{self, NODE_CONFIG};
-use super::super::ssh::{Machine, NODE, Printed};
+use super::super::pi_region::NODE_CONFIG;
+use super::super::ssh::{Machine, NODE};
 use crate::cluster::file::ClusterFile;
+use crate::cluster::pi_region::Printed;
+use crate::cluster::restore::{self, RESTORE_FACTOR};
 use crate::failure::{Failure, Result};
 
-/// How many times longer than `--wait` a machine may take to receive and restore the backup.
-const RESTORE_FACTOR: u32 = 10;
 /// Runs `pi-region` as the node's user.
 const AS_NODE: &[&str] = &["runuser", "-u", NODE, "--", NODE];
 
@@ -39,16 +39,7 @@ pub(super) struct Replaced {
 impl<'a> Source<'a> {
     /// Lets the local `pi-region` describe the backup at `path`. Fails if it is another region's.
     pub(super) async fn read(file: &'a ClusterFile<'a>, region: &'a Region, path: &'a Path) -> Result<Self> {
-        let backup: Backup = pi_region::description(&pi_region::describe("backup", file.path, path).await?)?;
-        if backup.region != region.name.as_str() {
-            return Err(Failure::local(format!(
-                "{} is a backup of region {}, not of {}. Choose another backup, or another region with -r",
-                path.display(),
-                backup.region,
-                region.name
-            )));
-        }
-        Ok(Self { file, region, path, backup })
+        Ok(Self { file, region, path, backup: restore::read_backup(file, region, path).await? })
     }
 
     /// The machines of the region's nodes in the cluster file, by ascending node id. The first one

@@ -22,7 +22,14 @@ async fn a_region_gains_a_second_one_only_when_all_gateways_route_to_it_and_lose
 
         cluster.write_file(&[(US, &[1]), (EU, &[1])]);
         let next = cluster.ok("pi-region generate cluster.toml --new").await;
-        assert_has(&next, &["apply us-central1/secrets.yaml", "apply eu-west1/secrets.yaml"]);
+        assert_has(
+            &next,
+            &[
+                "Wrote us-central1/values.yaml",
+                "Wrote eu-west1/secrets.yaml",
+                "Next: `pi cluster deploy -f cluster.toml`",
+            ],
+        );
         assert!(cluster.secrets(US) == secrets, "the first region's keys have changed");
         for key in ["nodes", "sealSecret", "clusterFile"] {
             assert_eq!(cluster.values(US)[key], alone[key], "the first region's nodes would restart");

@@ -26,7 +26,7 @@ use crate::failure::{Failure, Result};
 /// Saves the backup, and prints how to return to it. A failure only warns, because the old region
 /// may be too broken for a backup, and the restore must still be able to replace it.
 /// `members` are those of the Raft group to save. It is empty if they are unknown.
-pub(super) async fn save(
+pub(crate) async fn save(
     file: &ClusterFile<'_>,
     region: &Region,
     members: &BTreeSet<u64>,
@@ -55,7 +55,7 @@ pub(super) async fn save(
 }
 
 /// Saves a second Raft group that serves under the region's name, which has these `members`.
-pub(super) async fn save_other(
+pub(crate) async fn save_other(
     file: &ClusterFile<'_>,
     region: &Region,
     members: &BTreeSet<u64>,
@@ -68,7 +68,7 @@ pub(super) async fn save_other(
 }
 
 /// A reminder to delete the saved backups of this run and of earlier ones. `None` without any.
-pub(super) fn task(region: &Region, cx: &Context) -> Option<String> {
+pub(crate) fn task(region: &Region, cx: &Context) -> Option<String> {
     let dir =
         directory(region, cx).filter(|dir| dir.read_dir().is_ok_and(|mut files| files.next().is_some()))?;
     Some(format!(

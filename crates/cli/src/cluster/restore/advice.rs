@@ -16,13 +16,13 @@ const REPLACE_A_NODE: &str = "/usr/share/doc/pi-secrets/operating/scaling.md#rep
 
 /// Composes the messages about one region of a cluster file.
 #[derive(Clone, Copy)]
-pub(super) struct Advice<'a> {
+pub(crate) struct Advice<'a> {
     pub file: &'a ClusterFile<'a>,
     pub region: &'a Region,
 }
 
 impl Advice<'_> {
-    pub(super) fn machine_unknown(self, cause: &str) -> Failure {
+    pub(crate) fn machine_unknown(self, cause: &str) -> Failure {
         Failure::local(format!(
             "{cause}. Nothing was changed.\nIf a machine is lost, name another one in {}. If a restored \
              region serves and other nodes have begun to join it, replace the lost node with {} \
@@ -32,16 +32,17 @@ impl Advice<'_> {
         ))
     }
 
-    pub(super) fn needs_edit(self, edit: &Edit) -> Failure {
+    pub(crate) fn needs_edit(self, edit: &Edit) -> Failure {
+        let drill = if self.region.kubernetes.is_some() { "" } else { " To only practise, add --drill." };
         Failure::local(format!(
             "a restored region needs node ids that it has never had, and all earlier ids in `removed`. Nothing \
-             was changed. To only practise, add --drill.\n{}\nTo restore, {}",
+             was changed.{drill}\n{}\nTo restore, {}",
             self.cost_of_new_ids(),
             self.write(edit)
         ))
     }
 
-    pub(super) fn old_region_serves(self, edit: &Edit) -> Failure {
+    pub(crate) fn old_region_serves(self, edit: &Edit) -> Failure {
         Failure::local(format!(
             "an earlier run has restored this backup, but the old region {} serves again. No machine was \
              changed. Choose the data to keep:\n\
@@ -59,7 +60,7 @@ impl Advice<'_> {
         ))
     }
 
-    pub(super) fn members_unknown(self, cause: &str) -> Failure {
+    pub(crate) fn members_unknown(self, cause: &str) -> Failure {
         let remedy = if self.file.beside(CONFIG).exists() {
             "Remove the cause".to_owned()
         } else {
@@ -74,7 +75,7 @@ impl Advice<'_> {
         ))
     }
 
-    pub(super) fn earlier_run(self) -> String {
+    pub(crate) fn earlier_run(self) -> String {
         format!(
             "note: an earlier run has restored this backup. This run only finishes that one, and keeps all later \
              changes.\n{}\nTo return to the backup once more, first write these lines into {}:\n{}",
@@ -84,7 +85,7 @@ impl Advice<'_> {
         )
     }
 
-    pub(super) fn cost_of_undo(self) -> String {
+    pub(crate) fn cost_of_undo(self) -> String {
         format!(
             "These ids lose every change after the backup that was just saved. If the restored data is right, \
              keep the present ids, and use {} for later changes.",
@@ -93,7 +94,7 @@ impl Advice<'_> {
     }
 
     /// Explains `failure`, with which the region has refused the operator's credential.
-    pub(super) fn unknown_operator(self, failure: &Failure) -> String {
+    pub(crate) fn unknown_operator(self, failure: &Failure) -> String {
         format!(
             "{failure}\nThe restored region knows only the operators of the backup, and the one in \
              keys/operator.toml. If yours is newer, use one of those: `pi --config {} \
@@ -104,7 +105,7 @@ impl Advice<'_> {
     }
 
     /// The first tasks after a restore. `dropped_hosts` had an old node, and have none in the file.
-    pub(super) fn tasks(self, dropped_hosts: &BTreeSet<Host>) -> Vec<String> {
+    pub(crate) fn tasks(self, dropped_hosts: &BTreeSet<Host>) -> Vec<String> {
         let name = &self.region.name;
         let mut tasks = Vec::new();
         if !dropped_hosts.is_empty() {
@@ -137,11 +138,11 @@ impl Advice<'_> {
         )
     }
 
-    fn deploy(self) -> String {
+    pub(crate) fn deploy(self) -> String {
         format!("`pi cluster deploy -f {} -r {}`", self.file.quoted_path(), self.region.name)
     }
 
-    fn write(self, edit: &Edit) -> String {
+    pub(crate) fn write(self, edit: &Edit) -> String {
         format!(
             "write these lines below [regions.{}] in {}, and repeat the command:\n{edit}",
             self.region.name,

@@ -1,0 +1,331 @@
+//! What `pi cluster deploy` and `restore` refuse in Kubernetes, before they change anything.
+//! [`Release::open`] has already refused another installation's namespace.
+//!
+//! **Invariant:** no check blocks a repair. One that needs the region's answer passes without it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use pi_cluster_file::Host;
+use pi_types::terminal::shell_word;
+use serde_json::Value;
+
+use super::GUIDES;
+use super::helm::{DESCRIPTION, Lookup, Overrides, Revision};
+use super::keys::{self, Direction, SEAL_ANNOTATIONS};
+use super::objects::{
+    CLAIM, HOOK, JOB, Objects, POD, STATEFUL_SET, annotation, items, label, pod_spec, text,
+};
+use super::release::{RELEASE_ANNOTATION, Release};
+use crate::cluster::generator::of_originals;
+use crate::cluster::rollout::rules::{self, Deployed};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+/// The label that Flux gives to the objects of its releases.
+const FLUX_LABEL: &str = "helm.toolkit.fluxcd.io/name";
+const POLICY: &str = "ValidatingAdmissionPolicy";
+
+/// What to do about a directory `keys` that is at an earlier stage than the namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EarlierKeys {
+    Refuse,
+    /// `--step-back`: accept a step that `pi-region rotate KEY abandon` has recorded.
+    StepBack,
+    /// Accept an earlier CA with a warning, because no later copy may have survived.
+    Restore,
+}
+
+/// The change that is checked.
+pub(super) struct Request<'a> {
+    /// The directory of the preview, which has the generated files.
+    pub dir: &'a Path,
+    pub overrides: Overrides,
+    pub earlier_keys: EarlierKeys,
+    pub takes_over: bool,
+}
+
+/// A change that has passed the checks.
+pub(super) struct Checked {
+    /// The objects that the release will have.
+    pub rendered: Objects,
+    /// The objects of Helm's last deployed revision. Empty with GitOps.
+    pub previous: Objects,
+    /// Whether the StatefulSets must forget their seal keys, for a step back.
+    pub forgets_seal_keys: bool,
+}
+
+impl Release<'_> {
+    /// Runs the checks, from the most harmful mistake to the least.
+    pub(super) async fn check(&self, request: &Request<'_>, cx: &Context) -> Result<Checked> {
+        let has_earlier_ca = self.check_cas(request, cx).await?;
+        let forgets_seal_keys = self.check_seal_keys(request).await?;
+        self.check_certificate(cx)?;
+
+        let (rendered, previous) = if self.is_gitops {
+            let rendered = self.helm.template(request.dir, &request.overrides).await;
+            (rendered.map_err(|failure| self.does_not_render(&failure))?, Revision::default())
+        } else {
+            self.check_helm(request, if forgets_seal_keys { Lookup::Off } else { Lookup::On }).await?
+        };
+        let checked = Checked { rendered: rendered.objects, previous: previous.objects, forgets_seal_keys };
+
+        if has_earlier_ca
+            && request.earlier_keys == EarlierKeys::Restore
+            && checked.rendered.of_kind(POLICY).count() > 0
+        {
+            return Err(Failure::local(format!(
+                "the value `protectCa` would refuse the earlier CA. Nothing was changed. Get the latest `keys`. If \
+                 no copy is left, set `protectCa: false`. {}",
+                self.how_to_delete_policy()
+            )));
+        }
+        if request.overrides.hold.is_none() {
+            self.check_may_end_hold(&checked.rendered).await?;
+        }
+        self.check_rules_of_hook(&checked)?;
+
+        self.create_namespace(&["--dry-run=server"]).await?;
+        if self.has_namespace {
+            let secrets = keys::secrets_file(self.region, request.dir);
+            self.kubectl.apply(&secrets, &["--dry-run=server"]).await.map_err(|failure| {
+                let policy =
+                    if has_earlier_ca { format!("\n{}", self.how_to_delete_policy()) } else { String::new() };
+                let refused = self.failed("apply the Secrets", &failure);
+                Failure::local(of_originals(&format!("{refused}\nNothing was changed{policy}")))
+            })?;
+        }
+        Ok(checked)
+    }
+
+    /// Returns whether the change takes the CAs to an earlier stage.
+    async fn check_cas(&self, request: &Request<'_>, cx: &Context) -> Result<bool> {
+        match keys::ca_direction(self.file, self.region, &self.kubectl, request.dir).await? {
+            Direction::Back(undone) | Direction::Outdated(undone)
+                if request.earlier_keys == EarlierKeys::Restore =>
+            {
+                cx.warn(&format!(
+                    "`keys` is outdated: it {undone}. Clients will need its file ca/ca.crt, and gateways of other \
+                     regions may refuse the nodes. If that CA has leaked, replace it again after the restore"
+                ));
+                Ok(true)
+            }
+            direction => self.check_direction(direction, request),
+        }
+    }
+
+    /// Returns whether the change takes the seal keys to an earlier stage.
+    async fn check_seal_keys(&self, request: &Request<'_>) -> Result<bool> {
+        // A held release gives up the data of the nodes that leave, so it does not need their keys.
+        let is_held = request.overrides.hold.as_ref().is_some_and(|ids| !ids.is_empty());
+        let mut sets = self.objects.of_nodes(STATEFUL_SET);
+        sets.retain(|id, _| !is_held || self.region.nodes.contains_key(id));
+
+        let direction = keys::seal_direction(self.file, self.region, sets.into_values(), request.dir).await?;
+        self.check_direction(direction, request)
+    }
+
+    fn check_direction(&self, direction: Direction, request: &Request<'_>) -> Result<bool> {
+        let keys = self.file.keys().dir;
+        match direction {
+            Direction::Forward => Ok(false),
+            Direction::Back(_) if request.earlier_keys == EarlierKeys::StepBack => Ok(true),
+            Direction::Back(undone) => Err(Failure::local(format!(
+                "{} {undone}, because the rotation was abandoned. Nothing was changed. To take this step back: {}{}",
+                keys.display(),
+                self.deploy(" --step-back"),
+                if self.is_gitops {
+                    ". First pause the GitOps tool, until you have pushed the commit"
+                } else {
+                    ""
+                }
+            ))),
+            Direction::Outdated(undone) => Err(Failure::local(format!(
+                "{} is outdated: in {}, it {undone}. Nothing was changed. Get the latest copy of that directory. \
+                 If none is left: {GUIDES}/kubernetes-keys.md#get-the-keys-from-the-secrets",
+                keys.display(),
+                self.kubectl
+            ))),
+        }
+    }
+
+    fn how_to_delete_policy(&self) -> String {
+        let name = format!("pi-ca.{}.{}", self.kubectl.namespace, self.helm.name);
+        let delete = format!("delete validatingadmissionpolicybinding,validatingadmissionpolicy {name}");
+        format!(
+            "To delete the policy of `protectCa`: {}. Then repeat the command",
+            self.kubectl.advice(&delete)
+        )
+    }
+
+    /// Refuses a public certificate that clients would not accept, because all gateways load a
+    /// changed Secret at the same time. The operator's configuration stands for those of the clients.
+    fn check_certificate(&self, cx: &Context) -> Result {
+        if self.leader.is_err() {
+            return Ok(());
+        }
+        let (file, gateway) = (self.file, self.gateway());
+        let (chain, path) =
+            (file.user_certificate(gateway), file.user_certificate_path(gateway).unwrap_or_default());
+        let cas = file.trusted_cas(&file.operator_context(cx))?;
+        let Some(cas) = cas.filter(|_| !chain.is_empty()) else { return Ok(()) };
+
+        let names = [&gateway.host].into_iter().chain(&file.cluster.gateway_names).map(Host::as_str);
+        match cas.check(&chain, &Vec::from_iter(names)) {
+            Ok(()) => Ok(()),
+            Err(cause) if cas.has_external_ca() => Err(Failure::local(format!(
+                "clients would refuse {path}: {cause}\nNothing was changed. Correct the certificate, or put back the \
+                 one that the gateways use, with its key. Then repeat the command"
+            ))),
+            Err(_) => {
+                cx.warn(&format!(
+                    "cannot check whether clients accept {path}, because the configuration of `pi` has only the \
+                     cluster's own CA ({GUIDES}/keys-and-certificates.md)"
+                ));
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks that Helm manages the release, and that the upgrade loses none of its values. Returns
+    /// the revision that Helm would create, and the last one that it has deployed.
+    async fn check_helm(&self, request: &Request<'_>, lookup: Lookup) -> Result<(Revision, Revision)> {
+        let is_foreign =
+            |set: &Value| label(set, FLUX_LABEL).is_some() || annotation(set, RELEASE_ANNOTATION).is_none();
+        if self.objects.of_nodes(STATEFUL_SET).into_values().any(is_foreign) {
+            return Err(Failure::local(format!(
+                "a GitOps tool or kubectl has applied the chart in {}, so Helm must not change it. Nothing was \
+                 changed. Add `kubernetes.gitops = true` below [regions.{}] in {}",
+                self.kubectl,
+                self.region.name,
+                self.file.path.display()
+            )));
+        }
+
+        let unreadable = |failure| self.failed("read the Helm release", &failure);
+        let history = self.helm.history().await.map_err(unreadable)?;
+        self.check_none_is_pending(&history)?;
+
+        let rendered = self.helm.try_upgrade(request.dir, &request.overrides, lookup).await;
+        let rendered = rendered.map_err(|failure| self.does_not_render(&failure))?;
+        let Some(deployed) = history.iter().rfind(|entry| entry["status"] == "deployed") else {
+            return Ok((rendered, Revision::default()));
+        };
+
+        let previous = self.helm.revision(deployed).await.map_err(unreadable)?;
+        let lost = lost_values(&previous.values, &rendered.values, "");
+        if deployed["description"] != DESCRIPTION && !lost.is_empty() && !request.takes_over {
+            return Err(Failure::local(format!(
+                "the Helm release in {} has values that your files lack: {}. Nothing was changed. Add those that \
+                 you need to {}. To see them: `helm get values {} --revision {} --kube-context {} -n {}`. To drop \
+                 them, add --take-over",
+                self.kubectl,
+                lost.join(", "),
+                self.helm.values_files(),
+                self.helm.name,
+                deployed["revision"],
+                shell_word(&self.kubectl.context),
+                self.kubectl.namespace
+            )));
+        }
+        Ok((rendered, previous))
+    }
+
+    /// The repair is left to the operator, because a colleague's running upgrade looks the same.
+    fn check_none_is_pending(&self, history: &[Value]) -> Result {
+        let Some(pending) = history.last().filter(|entry| text(&entry["status"]).starts_with("pending-"))
+        else {
+            return Ok(());
+        };
+        let (revision, status) = (&pending["revision"], text(&pending["status"]));
+        Err(Failure::local(format!(
+            "revision {revision} of the Helm release in {} is {status}, so another Helm command is running, or was \
+             killed. Nothing was changed. If none is running, also on a colleague's machine, delete that \
+             revision's record, and repeat the command: {}",
+            self.kubectl,
+            self.kubectl.advice(&format!("delete secret sh.helm.release.v1.{}.v{revision}", self.helm.name))
+        )))
+    }
+
+    fn does_not_render(&self, failure: &Failure) -> Failure {
+        let (name, files) = (&self.region.name, self.helm.values_files());
+        let cause = of_originals(&failure.to_string());
+        Failure::local(format!(
+            "cannot render the chart for region {name} with {files}: {cause}\nNothing was changed"
+        ))
+    }
+
+    /// Applies the rules of the chart's hook now. The hook itself would refuse only after the Secrets
+    /// were applied, and does not run in an installation.
+    fn check_rules_of_hook(&self, checked: &Checked) -> Result {
+        let hooks = checked.rendered.of_app(JOB, HOOK);
+        let variables = hooks.iter().flat_map(|job| items(&pod_spec(job)["containers"][0]["env"]));
+        let variables = BTreeMap::from_iter(variables.map(|it| (text(&it["name"]), text(&it["value"]))));
+        let release =
+            rules::Release::from_variables(|name| variables.get(name).map(|value| (*value).to_owned()));
+
+        let owned = |kind| self.objects.of_nodes(kind).into_iter().map(|(id, it)| (id, it.clone())).collect();
+        let mut deployed = Deployed {
+            stateful_sets: owned(STATEFUL_SET),
+            pods: owned(POD),
+            claims: BTreeSet::from_iter(self.objects.of_nodes(CLAIM).into_keys()),
+            // The CAs have already shown that the namespace is this cluster's.
+            cluster_name: None,
+            leader: self.leader.clone(),
+        };
+
+        if checked.forgets_seal_keys {
+            let annotations =
+                deployed.stateful_sets.values_mut().map(|set| &mut set["metadata"]["annotations"]);
+            for annotations in annotations.filter_map(Value::as_object_mut) {
+                annotations.retain(|name, _| !SEAL_ANNOTATIONS.contains(&name.as_str()));
+            }
+        }
+        // The region may serve without a route from here. Only the hook can then ask whether a node
+        // may leave.
+        let stays = |id: &u64| self.region.nodes.contains_key(id);
+        if self.leader.is_err() && self.objects.serving_nodes().iter().any(stays) {
+            deployed.stateful_sets.retain(|id, _| stays(id));
+        }
+
+        let verdict = rules::judge(self.file, self.region, &release, &deployed, jiff::Timestamp::now());
+        verdict.map(drop).map_err(|refusal| Failure::local(format!("in {}, {refusal}", self.kubectl)))
+    }
+}
+
+/// The paths of the `present` values that `wanted` lacks, each after `prefix`. `generated` and `hold`
+/// do not count, because the commands set those.
+fn lost_values(present: &Value, wanted: &Value, prefix: &str) -> Vec<String> {
+    let mut lost = Vec::new();
+    for (key, value) in present.as_object().into_iter().flatten() {
+        let path = format!("{prefix}{key}");
+        if path == "generated" || path == "hold" || wanted.get(key) == Some(&Value::Null) {
+            continue;
+        }
+        if value.is_object() {
+            lost.extend(lost_values(value, &wanted[key], &format!("{path}.")));
+        } else if wanted.get(key).is_none() {
+            lost.push(path);
+        }
+    }
+    lost
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_values_that_the_files_do_not_mention_are_lost() {
+        let present = json!({
+            "generated": {"domain": "a"}, "hold": [1], "image": "old", "protectCa": true, "commonLabels": {},
+            "node": {"env": [1], "storage": "1Gi", "nodeSelector": {"disk": "ssd"}, "affinity": {"a": 1}},
+        });
+        let wanted = json!({"image": "new", "node": {"env": [], "affinity": null}});
+        let mut lost = lost_values(&present, &wanted, "");
+        lost.sort();
+        assert_eq!(lost, ["node.nodeSelector.disk", "node.storage", "protectCa"]);
+    }
+}

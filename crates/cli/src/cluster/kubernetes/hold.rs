@@ -1,0 +1,171 @@
+//! *Holds* nodes: the chart's value `hold` starts a node's pod without its server, so that
+//! `pi-region restore` or `recover` can work on its volume. `deploy --hold` and `restore` use this.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::GUIDES;
+use super::helm::Overrides;
+use super::keys::SEAL_SECRET;
+use super::objects::{
+    Objects, POD, STATEFUL_SET, annotation, is_observed, is_ready, is_terminating, label, name_of, pod_spec,
+};
+use super::progress::Look;
+use super::release::Release;
+use crate::cluster::rollout::rules::{is_held, pod_name};
+use crate::cluster::wait::RetryDeadline;
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+impl Release<'_> {
+    /// Refuses `deploy --hold` for a region that works.
+    pub(super) fn check_may_hold(&self) -> Result {
+        if !self.serves() {
+            return Ok(());
+        }
+        Err(Failure::local(format!(
+            "region {name} serves in {}, so it needs no recovery, and no node was held. Replace a lost node without \
+             --hold. To replace the region's data: `pi cluster restore -f {} -r {name} BACKUP`",
+            self.kubectl,
+            self.file.quoted_path(),
+            name = self.region.name
+        )))
+    }
+
+    /// Refuses a plain `deploy` that would keep a hold, or end one whose volume is still empty.
+    pub(super) async fn check_may_end_hold(&self, rendered: &Objects) -> Result {
+        if !rendered.held_nodes().is_empty() {
+            return Err(Failure::local(format!(
+                "the values of region {} set `hold`, with which no Job changes the nodes. Nothing was changed. \
+                 Remove that line from {}. For a recovery, pass --hold ID instead",
+                self.region.name,
+                self.helm.values_files()
+            )));
+        }
+
+        let held = self.objects.held_nodes();
+        if held.is_empty() || self.serves() {
+            return Ok(());
+        }
+        let pods = self.objects.of_nodes(POD);
+        let staying = held.iter().filter(|id| self.region.nodes.contains_key(id));
+        for pod in staying.filter_map(|id| pods.get(id)) {
+            if self.kubectl.describe_node(pod).await.is_ok_and(|node| node.has_joined) {
+                return Ok(());
+            }
+        }
+
+        Err(Failure::local(format!(
+            "the nodes {:?} are held in {}, and none of them both reports data and is in `nodes`. The region would \
+             start without its data, so nothing was changed.\n\
+             To finish a restore: `pi cluster restore -f {} -r {} BACKUP`. To abandon it: \
+             {GUIDES}/backups.md#abandon-a-restore-in-kubernetes\n\
+             For a recovery, hold a node that has its data: {}",
+            Vec::from_iter(held),
+            self.kubectl,
+            self.file.quoted_path(),
+            self.region.name,
+            self.deploy(" --hold ID")
+        )))
+    }
+
+    /// Holds these nodes, and stops those that are not in the cluster file's `nodes`. Returns when
+    /// the held pods are ready, and the others are gone. `rendered` has the held release's objects.
+    pub(super) async fn hold(&self, ids: &BTreeSet<u64>, rendered: &Objects, cx: &Context) -> Result {
+        if self.is_gitops {
+            let edit = format!("write the line `hold: {:?}` into", Vec::from_iter(ids));
+            self.wait_for_commit(&edit, rendered, cx).await?;
+        } else {
+            self.upgrade(&Overrides { hold: Some(ids.clone()), gateway_image: None }, cx).await?;
+        }
+        // Only now has the hook passed. Earlier, other keys could have harmed a region that it keeps.
+        self.apply_secrets(cx).await?;
+
+        let mut notes = RetryDeadline::new(self.file.wait);
+        self.wait(async |objects| {
+            self.restart_outdated_pods(objects, cx).await?;
+            let Some(cause) = self.missing_for_hold(ids, objects) else { return Ok(Look::Done) };
+            notes.note(format!("waiting: {cause}"), cx);
+            Ok(Look::Waiting(cause))
+        })
+        .await?;
+
+        cx.lines(ids.iter().map(|id| format!("node/{id} is held in the pod {}", pod_name(*id))));
+        Ok(())
+    }
+
+    /// Asks the operator for a commit, and waits until the StatefulSets are those of `rendered`.
+    /// `edit` says what to do with the values.
+    pub(super) async fn wait_for_commit(&self, edit: &str, rendered: &Objects, cx: &Context) -> Result {
+        let request = format!(
+            "{edit} {}. Commit and push that with {} and {}",
+            self.helm.values_files(),
+            self.file.path.display(),
+            self.helm.generated_values(&self.file.beside("")).display()
+        );
+
+        let mut notes = RetryDeadline::new(self.file.wait);
+        self.wait(async |objects| {
+            if outline(objects) == outline(rendered) {
+                return Ok(Look::Done);
+            }
+            notes.note(format!("waiting for a commit: {request}"), cx);
+            Ok(Look::Waiting(format!(
+                "the GitOps tool has not applied the commit. If you have not pushed it, {request}. If the chart's \
+                 hook has refused it: {}",
+                self.kubectl.advice("logs -l app=pi-check --tail=-1")
+            )))
+        })
+        .await
+    }
+
+    /// Deletes each outdated pod that is held or should be. No Job does that during a hold.
+    async fn restart_outdated_pods(&self, objects: &Objects, cx: &Context) -> Result {
+        let sets = objects.of_nodes(STATEFUL_SET);
+        for (id, pod) in objects.of_nodes(POD) {
+            let Some(set) = sets.get(&id).filter(|set| is_observed(set)) else { continue };
+            let concerns_hold = is_held(&pod["spec"]) || is_held(pod_spec(set));
+            if concerns_hold && is_outdated(pod, set) && !is_terminating(pod) {
+                let delete = ["delete", "pod", name_of(pod), "--wait=false", "--ignore-not-found"];
+                self.kubectl.run(&delete).await.map_err(|failure| self.failed("delete a pod", &failure))?;
+                cx.line(format!("node/{id} restarts"));
+            }
+        }
+        Ok(())
+    }
+
+    /// What must still happen until the nodes `ids` are held. `None` if nothing.
+    fn missing_for_hold(&self, ids: &BTreeSet<u64>, objects: &Objects) -> Option<String> {
+        let (sets, pods) = (objects.of_nodes(STATEFUL_SET), objects.of_nodes(POD));
+        let must_stop = |id: &u64, pod: &Value| {
+            !self.region.nodes.contains_key(id) || (ids.contains(id) && is_terminating(pod))
+        };
+        if let Some((_, pod)) = pods.iter().find(|(id, pod)| must_stop(id, pod)) {
+            return Some(format!(
+                "the pod {} has not stopped. If it stays because its machine is lost, make sure that the machine is \
+                 off, and run {}",
+                name_of(pod),
+                self.kubectl.advice(&format!("delete pod {} --force", name_of(pod)))
+            ));
+        }
+
+        let is_held_and_ready = |id: &u64| {
+            let (Some(set), Some(pod)) = (sets.get(id), pods.get(id)) else { return false };
+            is_observed(set) && !is_outdated(pod, set) && is_held(&pod["spec"]) && is_ready(pod)
+        };
+        let late = ids.iter().find(|id| !is_held_and_ready(id))?;
+        Some(format!("the held pod {} is not ready", pod_name(*late)))
+    }
+}
+
+/// Whether a pod is from an earlier template of its StatefulSet.
+fn is_outdated(pod: &Value, set: &Value) -> bool {
+    label(pod, "controller-revision-hash") != set["status"]["updateRevision"].as_str()
+}
+
+/// What the commits of a restore or a recovery change: each node's id, its hold and its seal keys.
+fn outline(objects: &Objects) -> Vec<(u64, bool, Option<&str>)> {
+    let sets = objects.of_nodes(STATEFUL_SET).into_iter();
+    sets.map(|(id, set)| (id, is_held(pod_spec(set)), annotation(set, SEAL_SECRET))).collect()
+}

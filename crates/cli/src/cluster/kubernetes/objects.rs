@@ -1,0 +1,230 @@
+//! Reads Kubernetes objects, as kubectl lists them or as Helm renders them. The names and labels are
+//! those of the chart `deploy/helm/pi-secrets`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pi_cluster_file::Kubernetes;
+use serde_json::Value;
+
+use crate::cluster::rollout::rules::{is_held, serves};
+use crate::failure::{Failure, Result};
+
+pub(super) const CLAIM: &str = "PersistentVolumeClaim";
+pub(super) const JOB: &str = "Job";
+pub(super) const POD: &str = "Pod";
+pub(super) const STATEFUL_SET: &str = "StatefulSet";
+
+/// The values of the label `app`.
+pub(super) const GATEWAY: &str = "pi-gateway";
+pub(super) const HOOK: &str = "pi-check";
+pub(super) const NODE: &str = "pi-region";
+pub(super) const ROLLOUT: &str = "pi-rollout";
+
+/// Objects of any kinds.
+#[derive(Clone, Default)]
+pub(super) struct Objects(pub Vec<Value>);
+
+/// What happens to an object, which is named like `secret/pi-node-1`.
+pub(super) struct Change {
+    pub object: String,
+    pub action: Action,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Created,
+    Changed,
+    Deleted,
+}
+
+impl Action {
+    pub(super) const fn word(self) -> &'static str {
+        match self {
+            Self::Created => "created",
+            Self::Changed => "changed",
+            Self::Deleted => "deleted",
+        }
+    }
+}
+
+impl Objects {
+    /// Reads YAML documents. `source` names them in the error, which leaves out their text, because
+    /// they may be Secrets.
+    pub(super) fn parse(yaml: &str, source: &str) -> Result<Self> {
+        let documents = yaml.split("\n---\n").map(serde_saphyr::from_str::<Value>);
+        let documents: Vec<_> = documents
+            .collect::<Result<_, _>>()
+            .map_err(|_| Failure::local(format!("{source} is not valid YAML")))?;
+        Ok(Self(documents.into_iter().filter(Value::is_object).collect()))
+    }
+
+    pub(super) fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Value> {
+        self.0.iter().filter(move |object| object["kind"] == kind)
+    }
+
+    pub(super) fn named(&self, kind: &str, name: &str) -> Option<&Value> {
+        self.of_kind(kind).find(|object| name_of(object) == name)
+    }
+
+    /// The objects with this label `app`, the oldest first.
+    pub(super) fn of_app(&self, kind: &str, app: &str) -> Vec<&Value> {
+        let mut found = Vec::from_iter(self.of_kind(kind).filter(|object| label(object, "app") == Some(app)));
+        found.sort_by_key(|object| text(&object["metadata"]["creationTimestamp"]));
+        found
+    }
+
+    /// The objects of a kind of which each node has one, by the node's id.
+    pub(super) fn of_nodes(&self, kind: &str) -> BTreeMap<u64, &Value> {
+        let with_id = |object| Some((label(object, Kubernetes::NODE_LABEL)?.parse().ok()?, object));
+        self.of_kind(kind).filter_map(with_id).collect()
+    }
+
+    /// The nodes that have a StatefulSet.
+    pub(super) fn nodes(&self) -> BTreeSet<u64> {
+        self.of_nodes(STATEFUL_SET).into_keys().collect()
+    }
+
+    /// The nodes whose StatefulSets start no server.
+    pub(super) fn held_nodes(&self) -> BTreeSet<u64> {
+        let sets = self.of_nodes(STATEFUL_SET).into_iter();
+        sets.filter(|(_, set)| is_held(pod_spec(set))).map(|(id, _)| id).collect()
+    }
+
+    /// The nodes whose servers run in ready pods.
+    pub(super) fn serving_nodes(&self) -> BTreeSet<u64> {
+        self.of_nodes(POD).into_iter().filter(|(_, pod)| serves(pod)).map(|(id, _)| id).collect()
+    }
+
+    /// The gateways' Deployment.
+    pub(super) fn gateways(&self) -> Option<&Value> {
+        self.named("Deployment", GATEWAY)
+    }
+
+    /// Whether all gateways run their latest template, and are available.
+    pub(super) fn are_gateways_done(&self) -> bool {
+        self.gateways().is_some_and(|deployment| {
+            let count = |field: &str| deployment["status"][field].as_u64().unwrap_or_default();
+            let counts = ["replicas", "updatedReplicas", "availableReplicas"].map(count);
+            is_observed(deployment) && counts.iter().all(|count| deployment["spec"]["replicas"] == *count)
+        })
+    }
+
+    /// The image of the oldest ready gateway. A finished Deployment is asked instead of its pods,
+    /// because a webhook may give those a mirror's name for the same image.
+    pub(super) fn running_gateway_image(&self) -> Option<&str> {
+        if self.are_gateways_done() {
+            return self.gateways().and_then(|deployment| image(pod_spec(deployment)));
+        }
+        let oldest = self.of_app(POD, GATEWAY).into_iter().find(|pod| is_ready(pod))?;
+        image(&oldest["spec"])
+    }
+
+    /// The changes that turn these objects into `wanted`. Only each object's `content` is compared.
+    pub(super) fn changes_to(&self, wanted: &Self, content: fn(&Value) -> &Value) -> Vec<Change> {
+        let change = |object: &Value, action| Change {
+            object: format!("{}/{}", text(&object["kind"]).to_lowercase(), name_of(object)),
+            action,
+        };
+
+        let mut changes = Vec::new();
+        for new in &wanted.0 {
+            match self.named(text(&new["kind"]), name_of(new)) {
+                None => changes.push(change(new, Action::Created)),
+                Some(old) if content(old) != content(new) => changes.push(change(new, Action::Changed)),
+                Some(_) => {}
+            }
+        }
+        let deleted = self.0.iter().filter(|old| wanted.named(text(&old["kind"]), name_of(old)).is_none());
+        changes.extend(deleted.map(|old| change(old, Action::Deleted)));
+        changes
+    }
+
+    /// One line for each pod of these apps that does not run, with the cause.
+    pub(super) fn troubles(&self, apps: &[&str]) -> String {
+        let pods = apps.iter().flat_map(|app| self.of_app(POD, app));
+        pods.filter_map(|pod| Some(format!("\n- pod/{} {}", name_of(pod), trouble(pod)?))).collect()
+    }
+}
+
+/// Why a pod is not ready. `None` if it is, or if it has succeeded.
+pub(super) fn trouble(pod: &Value) -> Option<String> {
+    let status = &pod["status"];
+    if is_terminating(pod) {
+        return Some("is terminating".to_owned());
+    }
+    if is_ready(pod) || status["phase"] == "Succeeded" {
+        return None;
+    }
+
+    let unscheduled =
+        items(&status["conditions"]).find(|it| it["type"] == "PodScheduled" && it["status"] == "False");
+    if let Some(condition) = unscheduled {
+        return Some(format!("has no machine: {}", text(&condition["message"])));
+    }
+
+    for container in items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"])) {
+        let waiting = &container["state"]["waiting"];
+        let failed = [&container["state"], &container["lastState"]].map(|state| &state["terminated"]);
+        let failed = failed.into_iter().find(|end| end["exitCode"].as_i64().is_some_and(|code| code != 0));
+
+        // The chart lets Kubernetes keep the end of a failed container's log as its message.
+        if let Some(end) = failed.filter(|_| container["ready"] != true) {
+            return Some(format!("has failed ({}): {}", text(&end["reason"]), text(&end["message"]).trim()));
+        }
+        if waiting.is_object() {
+            let cause = format!("{} {}", text(&waiting["reason"]), text(&waiting["message"]));
+            return Some(format!("does not start: {}", cause.trim()));
+        }
+    }
+    Some(format!("is {}, and not ready", text(&status["phase"])))
+}
+
+pub(super) fn is_ready(pod: &Value) -> bool {
+    has_condition(pod, "Ready") && !is_terminating(pod)
+}
+
+pub(super) fn is_terminating(pod: &Value) -> bool {
+    !pod["metadata"]["deletionTimestamp"].is_null()
+}
+
+pub(super) fn has_condition(object: &Value, kind: &str) -> bool {
+    items(&object["status"]["conditions"]).any(|it| it["type"] == kind && it["status"] == "True")
+}
+
+/// Whether the object's status describes its latest change.
+pub(super) fn is_observed(object: &Value) -> bool {
+    object["status"]["observedGeneration"] == object["metadata"]["generation"]
+}
+
+/// The `spec` of the pods of a StatefulSet, a Deployment or a Job.
+pub(super) fn pod_spec(workload: &Value) -> &Value {
+    &workload["spec"]["template"]["spec"]
+}
+
+/// The image of Pi's own container in a pod's `spec`.
+pub(super) fn image(spec: &Value) -> Option<&str> {
+    let is_own = |container: &&Value| ["node", "held", "gateway"].contains(&text(&container["name"]));
+    items(&spec["containers"]).find(is_own)?["image"].as_str()
+}
+
+pub(super) fn name_of(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+pub(super) fn label<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+    object["metadata"]["labels"][name].as_str()
+}
+
+pub(super) fn annotation<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+    object["metadata"]["annotations"][name].as_str()
+}
+
+/// The items of a list that may be missing.
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A string that may be missing.
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

@@ -1,0 +1,350 @@
+//! `pi cluster restore` in Kubernetes: replaces a region by a backup. The operator first gives the
+//! region's nodes new ids in the cluster file, and lists the old ids in `removed`. The new node with
+//! the lowest id, the *first node*, gets the backup. The steps are:
+//!
+//! 1. Run the checks of `deploy`, show the consequences, and ask to confirm.
+//! 2. Generate, and save a backup of the old region if it answers.
+//! 3. Hold the first node. The chart's hook stops the old nodes, and keeps their volumes.
+//! 4. Restore the backup in the held pod.
+//! 5. End the hold. The chart's Job starts the first node, and adds the others.
+//!
+//! A repeated command starts over unless step 4 has finished, which [`restore::stage`] decides.
+//! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones run.
+//!
+//! **Invariant:** the backup goes only to an empty volume, and only while no other node of the
+//! namespace reports data.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use pi_cluster_file::restore::{self, Answer, Backup, Edit, Evidence, InstalledNode, Stage};
+use pi_types::terminal::shell_path;
+
+use super::checks::{Checked, EarlierKeys, Request};
+use super::helm::Overrides;
+use super::kubectl::NODE_CONFIG;
+use super::objects::{CLAIM, Objects, POD};
+use super::progress::Look;
+use super::release::Release;
+use super::{GUIDES, program};
+use crate::cluster::file::region::FileRegion;
+use crate::cluster::file::{ClusterFile, record};
+use crate::cluster::generator::{self, Generator, Preview};
+use crate::cluster::options::RestoreArgs;
+use crate::cluster::restore::advice::Advice;
+use crate::cluster::restore::{RESTORE_FACTOR, confirm, generate_options, read_backup, undo};
+use crate::cluster::rollout::rules::pod_name;
+use crate::context::{Context, unreadable};
+use crate::failure::{Failure, Result};
+
+/// One run of the command.
+struct Restore<'a> {
+    args: &'a RestoreArgs,
+    release: Release<'a>,
+    backup: Backup,
+    generator: Generator<'a>,
+    advice: Advice<'a>,
+    /// The id of the first node.
+    first: u64,
+}
+
+/// Runs the command.
+pub(crate) async fn run(file: &ClusterFile<'_>, args: &RestoreArgs, cx: &Context) -> Result {
+    // Loading keeps only the region that `-r` names, and fails if the file lacks it.
+    let region = file.cluster.regions.values().next().expect("the file has the chosen region");
+    if args.drill {
+        return Err(Failure::usage(format!(
+            "--drill is only for machines. To check that a backup is intact, and that its key opens it: `pi-region \
+             backup verify {} --key-file {}`. With a KMS, leave out --key-file",
+            shell_path(args.backup()),
+            shell_path(&file.keys().region(&region.name).join("seal.keys"))
+        )));
+    }
+
+    let backup = read_backup(file, region, args.backup()).await?;
+    let generator = Generator::new(file, args.ca_key.as_deref());
+    let preview = generator.preview(&generate_options(region, args.backup())).await?;
+    let release = Release::open(file, region, &args.kubernetes, &preview, cx).await?;
+    let first = *region.nodes.keys().next().expect("a region has a node");
+    let this = Restore { args, release, backup, generator, advice: Advice { file, region }, first };
+
+    match this.find_stage(cx).await? {
+        Stage::Start => this.start(preview, cx).await,
+        Stage::Restored => {
+            drop(preview);
+            this.resume(cx).await
+        }
+        Stage::NeedsEdit(edit) => Err(this.advice.needs_edit(&edit)),
+        // The hook has stopped the old nodes before any data was restored.
+        stage => unreachable!("the evidence has no serving members and no unknown machine: {stage:?}"),
+    }
+}
+
+impl Restore<'_> {
+    /// Decides how far an earlier run has come.
+    async fn find_stage(&self, cx: &Context) -> Result<Stage> {
+        let Release { file, region, objects, .. } = &self.release;
+        let mut nodes = self.ask_nodes(objects).await;
+
+        // If the file's ids are new, a first node that does not answer may be restarting with the
+        // restored data. A held one is asked again before step 4.
+        let recorded = record::read(file, region);
+        let recorded = BTreeSet::from_iter(recorded.voters.iter().chain(&recorded.planned).map(|it| it.id));
+        let is_unknown = !nodes.iter().any(|node| node.id == self.first)
+            && objects.nodes().contains(&self.first)
+            && !objects.held_nodes().contains(&self.first);
+        let earlier = recorded.iter().chain(&region.removed).chain(self.backup.members.keys());
+        if is_unknown && earlier.max() < Some(&self.first) {
+            nodes = self.wait_for_first_node(cx).await?;
+        }
+
+        // An id with a volume is used up, unless an earlier run has started its node, still empty.
+        let started = objects.nodes();
+        let mut used_ids = &started | &objects.of_nodes(CLAIM).into_keys().collect();
+        used_ids.retain(|id| !(region.nodes.contains_key(id) && started.contains(id)));
+        used_ids.extend(recorded);
+        if let Ok(seen) = &self.release.leader {
+            used_ids.extend(seen.members.keys().copied().chain(seen.next_id.checked_sub(1)));
+        }
+
+        let evidence = Evidence { used_ids, installed: Answer::Known(nodes), serving: Vec::new() };
+        Ok(restore::stage(region, &self.backup, &evidence))
+    }
+
+    /// What the pods of the file's nodes report, as far as they answer.
+    async fn ask_nodes(&self, objects: &Objects) -> Vec<InstalledNode> {
+        let mut pods = objects.of_nodes(POD);
+        pods.retain(|id, _| self.release.region.nodes.contains_key(id));
+        let answers = join_all(pods.values().map(|pod| self.release.kubectl.describe_node(pod))).await;
+
+        // A pod reports no CAs, but the namespace's Secrets have shown that it is this cluster's.
+        answers
+            .into_iter()
+            .flatten()
+            .map(|node| InstalledNode { cas: self.backup.cas.clone(), ..node })
+            .collect()
+    }
+
+    /// Like [`Self::ask_nodes`], once the first node is among them.
+    async fn wait_for_first_node(&self, cx: &Context) -> Result<Vec<InstalledNode>> {
+        let region = self.release.region;
+        let cause = format!(
+            "the pod {} does not answer, and may have restored data. To give up that data and start over, {}",
+            pod_name(self.first),
+            self.advice.write(&Edit::with_new_ids(region, &region.removed))
+        );
+        cx.note(&format!("waiting: {cause}"));
+
+        let mut nodes = Vec::new();
+        let look = async |objects: &Objects| {
+            nodes = self.ask_nodes(objects).await;
+            let has_answered = nodes.iter().any(|node| node.id == self.first);
+            Ok(if has_answered { Look::Done } else { Look::Waiting(cause.clone()) })
+        };
+        self.release.wait(look).await?;
+        Ok(nodes)
+    }
+
+    /// Runs the checks of `deploy` for a release that holds these nodes.
+    async fn check(&self, hold: BTreeSet<u64>, preview: &Preview, cx: &Context) -> Result<Checked> {
+        let request = Request {
+            dir: &preview.dir,
+            overrides: Overrides { hold: Some(hold), gateway_image: None },
+            earlier_keys: EarlierKeys::Restore,
+            takes_over: self.args.take_over,
+        };
+        self.release.check(&request, cx).await
+    }
+
+    /// Replaces the old region by the backup, in the five steps above.
+    async fn start(&self, preview: Preview, cx: &Context) -> Result {
+        let Release { file, region, .. } = self.release;
+        let held = BTreeSet::from([self.first]);
+        let checked = self.check(held.clone(), &preview, cx).await?;
+        drop(preview);
+
+        let answers = self.print_consequences(cx).await?;
+        if cx.dry_run.is_set() {
+            cx.line(format!("region/{} would be restored (dry run)", region.name));
+            return Ok(());
+        }
+        confirm(region, self.args, cx)?;
+
+        program::until_interrupted(async {
+            self.generator.generate(&generate_options(region, self.args.backup()), cx).await?;
+            if answers {
+                let members =
+                    self.release.leader.iter().flat_map(|seen| seen.members.keys().copied()).collect();
+                undo::save(file, region, &members, self.args.ca_key.as_deref(), &file.operator_context(cx))
+                    .await;
+            }
+
+            cx.changes.record_setup();
+            self.release.create_namespace(&[]).await?;
+            self.release.hold(&held, &checked.rendered, cx).await?;
+            self.restore_data(cx).await?;
+            self.finish("", cx).await
+        })
+        .await
+    }
+
+    /// Finishes an earlier run that has restored the data.
+    async fn resume(&self, cx: &Context) -> Result {
+        cx.note(&self.advice.earlier_run());
+        self.check(BTreeSet::new(), &self.generator.preview(&[]).await?, cx).await?;
+        if cx.dry_run.is_set() {
+            cx.line(format!("region/{} is already restored (dry run)", self.release.region.name));
+            return Ok(());
+        }
+
+        program::until_interrupted(async {
+            self.generator.generate(&[], cx).await?;
+            self.release.apply_secrets(cx).await?;
+            self.finish(" by an earlier run", cx).await
+        })
+        .await
+    }
+
+    /// Prints where the restore acts, what is lost and what comes back. Returns whether any node of
+    /// the old region answers, so that a backup of it can be tried.
+    async fn print_consequences(&self, cx: &Context) -> Result<bool> {
+        let Release { file, region, kubectl, objects, has_namespace, leader, .. } = &self.release;
+        let name = &region.name;
+        let old_nodes =
+            Vec::from_iter(objects.nodes().into_iter().filter(|id| !region.nodes.contains_key(id)));
+
+        // Without a leader, a single node may still answer.
+        let operator = file.operator_context(cx);
+        let mut revision = None;
+        if !old_nodes.is_empty() && ClusterFile::is_configured(&operator) {
+            let status = FileRegion::brief_status(file, region, &operator).await?;
+            revision =
+                status.iter().flat_map(|it| &it.nodes).flat_map(|it| &it.status).map(|it| it.revision).max();
+        }
+        let answers = leader.is_ok() || revision.is_some();
+
+        cx.line(format!("Region {name} is restored in {kubectl}."));
+        cx.text(&format!("The backup: {}\n{}", self.backup.summary, self.backup.what_comes_back));
+        if let Some(revision) = revision {
+            cx.line(format!(
+                "The running region is at revision {revision}. Its changes after the backup are lost."
+            ));
+        }
+        if !old_nodes.is_empty() {
+            cx.line(format!("The nodes {old_nodes:?} stop. Their volumes stay."));
+        }
+
+        if answers {
+            cx.line(format!(
+                "Region {name} still answers. The command saves a backup of it before it stops a node."
+            ));
+        } else if let (Err(cause), false) = (leader, old_nodes.is_empty()) {
+            let state = if self.release.serves() { "has ready pods, but does" } else { "does" };
+            cx.warn(&format!("region {name} {state} not answer, so no backup of it is saved: {cause}"));
+        } else if !has_namespace {
+            cx.warn(&format!(
+                "that namespace does not exist, and will be created. If it is lost, first check whether its volumes \
+                 have survived, and what else it had: {GUIDES}/kubernetes-backups.md#if-the-namespace-is-lost"
+            ));
+        }
+        Ok(answers)
+    }
+
+    /// Step 4.
+    async fn restore_data(&self, cx: &Context) -> Result {
+        let Release { file, region, kubectl, .. } = &self.release;
+        let objects =
+            kubectl.objects().await.map_err(|failure| self.release.failed("list the pods", &failure))?;
+
+        // The pods may not have answered before, and an interrupted run's restore may have ended since.
+        let installed = Answer::Known(self.ask_nodes(&objects).await);
+        match restore::stage(
+            region,
+            &self.backup,
+            &Evidence { used_ids: BTreeSet::new(), installed, serving: Vec::new() },
+        ) {
+            Stage::Restored => return Ok(()),
+            Stage::NeedsEdit(edit) => return Err(self.advice.needs_edit(&edit)),
+            _ => {}
+        }
+
+        let path = self.args.backup();
+        let pod =
+            objects.named(POD, &pod_name(self.first)).ok_or_else(|| self.not_restored(&"its pod is gone"))?;
+        let mut restore = kubectl.pi_region(pod, &["restore", "--config", NODE_CONFIG, "--alone", "-"]);
+        restore.stdin(std::fs::File::open(path).map_err(unreadable(path.display()))?);
+
+        let printed = program::run(&mut restore, file.wait.saturating_mul(RESTORE_FACTOR)).await;
+        printed.map_err(|failure| self.not_restored(&failure))?.err.lines().for_each(|line| cx.show(line));
+        cx.line(format!("node/{} has the backup's data", self.first));
+        Ok(())
+    }
+
+    fn not_restored(&self, cause: &dyn std::fmt::Display) -> Failure {
+        Failure::local(format!(
+            "cannot restore the backup on node {}: {cause}\nThe region is down. Remove the cause, and repeat the \
+             command. To return to the old nodes, whose volumes are unchanged: \
+             {GUIDES}/backups.md#abandon-a-restore-in-kubernetes",
+            self.first
+        ))
+    }
+
+    /// Step 5. `when` ends the line that reports the success.
+    async fn finish(&self, when: &str, cx: &Context) -> Result {
+        let release = &self.release;
+        let Release { file, region, .. } = *release;
+        if let Some(task) = release.node_dns_task() {
+            cx.note(&format!("note: the other regions' gateways must find the new nodes. {task}"));
+        }
+
+        let no_hold = Overrides { hold: Some(BTreeSet::new()), gateway_image: None };
+        let job = if release.is_gitops {
+            let rendered = release.helm.template(&file.beside(""), &no_hold).await?;
+            release.wait_for_commit("remove the line `hold` from", &rendered.objects, cx).await?;
+            None
+        } else {
+            release.upgrade(&no_hold, cx).await?
+        };
+        release.follow_job(job.as_deref(), cx).await?;
+        file.record_matching(region, cx);
+        release.wait_for_gateways(cx).await?;
+
+        cx.line(format!("region/{} restored from {}{when}", region.name, self.args.backup().display()));
+        generator::print_tasks(&self.tasks(cx), cx);
+        Ok(())
+    }
+
+    fn tasks(&self, cx: &Context) -> Vec<String> {
+        let Release { file, region, kubectl, objects, .. } = &self.release;
+        let (path, name) = (file.quoted_path(), &region.name);
+        let mut tasks = Vec::from_iter(self.release.gateway_dns_task());
+        if file.all_regions.len() > 1 {
+            tasks.push(format!(
+                "Give the other regions' gateways the new nodes: `pi cluster deploy -f {path}`"
+            ));
+        }
+        tasks.extend(self.advice.tasks(&BTreeSet::new()));
+
+        // If a rotation of the seal key is under way, its last step retires the backup's key too.
+        if self.backup.needs_retired_key && !self.backup.is_rotating {
+            tasks.push(format!(
+                "Retire the seal key that only the backup needed: `pi-region rotate seal-key retire {path} -r \
+                 {name}`, and then {}",
+                self.release.deploy("")
+            ));
+        }
+        tasks.extend(self.generator.tasks());
+        tasks.extend(undo::task(region, cx));
+
+        let old = objects.of_nodes(CLAIM).into_keys().filter(|id| region.removed.contains(id));
+        let ids = Vec::from_iter(old.map(|id| id.to_string())).join(",");
+        if !ids.is_empty() {
+            tasks.push(format!(
+                "When you need neither the old nodes' data nor their audit trails, delete their volumes, which keep \
+                 even purged payloads: {}",
+                kubectl.advice(&format!("delete pvc,secret -l 'secrets.pi/node in ({ids})'"))
+            ));
+        }
+        tasks
+    }
+}
