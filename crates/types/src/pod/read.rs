@@ -9,7 +9,7 @@ use super::json::Compact;
 use super::{Container, Manifest, PullPolicy, fields};
 use crate::invalid::quoted;
 use crate::limits::{POD_CONTAINERS_MAX, POD_MANIFEST_BYTES_MAX, POD_PULL_SECRETS_MAX};
-use crate::{Invalid, Labels, SecretName, kubernetes};
+use crate::{Invalid, Labels, PodName, SecretName, kubernetes};
 
 /// Metadata that only a server writes. An exported manifest has it, and a create drops it.
 const SERVER_METADATA: [&str; 11] = [
@@ -26,6 +26,15 @@ const SERVER_METADATA: [&str; 11] = [
     "deletionGracePeriodSeconds",
 ];
 
+const PULL_POLICIES: [(&str, PullPolicy); 3] = [
+    ("Always", PullPolicy::Always),
+    ("IfNotPresent", PullPolicy::IfNotPresent),
+    ("Never", PullPolicy::Never),
+];
+
+/// The field is only validated, so its texts stand for no value.
+const RESTART_POLICIES: [(&str, ()); 3] = [("Always", ()), ("OnFailure", ()), ("Never", ())];
+
 pub(super) fn manifest(json: &[u8]) -> Result<Manifest, Vec<Invalid>> {
     let refuse = |reason: String| vec![Invalid::new("manifest", reason)];
     check_size(json.len()).map_err(refuse)?;
@@ -41,48 +50,54 @@ pub(super) fn manifest(json: &[u8]) -> Result<Manifest, Vec<Invalid>> {
     top("apiVersion").constant("v1");
     top("kind").constant("Pod");
     let metadata = top("metadata");
-    let name = metadata.get("name");
-    let name = if metadata
-        .object()
-        .is_some_and(|fields| !fields.contains_key("name") && fields.contains_key("generateName"))
-    {
-        name.refuse("Required value: specify a name (generateName is not supported)");
-        None
-    } else {
-        name.required().and_then(|text| name.check(text.parse()))
-    };
+    let name = pod_name(&metadata);
     let namespace = metadata.get("namespace");
     let namespace = namespace.text().and_then(|text| namespace.check(text.parse()));
     let labels = metadata.get("labels").labels();
     let annotations = annotations(&metadata.get("annotations"));
     let spec = top("spec");
-    if spec.object().is_none() && spec.value.is_null() {
+    if spec.value.is_null() {
         spec.refuse("Required value");
+    } else if !spec.value.is_object() {
+        spec.refuse("Invalid value: must be an object");
     }
     let containers = containers(&spec);
     let pull_secrets = pull_secrets(&spec.get("imagePullSecrets"));
     let node_selector = spec.get("nodeSelector").labels();
-    spec.get("restartPolicy").one_of(&["Always", "OnFailure", "Never"]);
+    spec.get("restartPolicy").one_of(&RESTART_POLICIES);
 
     let json = value.to_string();
     let mut errors = errors.take();
-    errors.extend(check_size(json.len()).err().into_iter().flat_map(refuse));
-    if !errors.is_empty() {
-        return Err(errors);
+    if let Err(reason) = check_size(json.len()) {
+        errors.push(Invalid::new("manifest", reason));
     }
 
-    let name = name.ok_or(errors)?;
-    Ok(Manifest {
-        name,
-        namespace,
-        labels,
-        annotations,
-        pull_secrets,
-        node_selector,
-        containers,
-        json,
-        warnings,
-    })
+    match name {
+        Some(name) if errors.is_empty() => Ok(Manifest {
+            name,
+            namespace,
+            labels,
+            annotations,
+            pull_secrets,
+            node_selector,
+            containers,
+            json,
+            warnings,
+        }),
+        _ => Err(errors),
+    }
+}
+
+fn pod_name(metadata: &Field<'_>) -> Option<PodName> {
+    let name = metadata.get("name");
+    if let Some(fields) = metadata.object()
+        && fields.contains_key("generateName")
+        && !fields.contains_key("name")
+    {
+        name.refuse("Required value: specify a name (generateName is not supported)");
+        return None;
+    }
+    name.check(name.required()?.parse())
 }
 
 fn check_size(bytes: usize) -> Result<(), String> {
@@ -153,24 +168,34 @@ fn containers(spec: &Field<'_>) -> Vec<Container> {
 
 fn container(item: &Field<'_>, init: bool, earlier: &[Container]) -> Option<Container> {
     item.must_be("an object", Value::as_object)?;
-    let field = item.get("name");
-    let mut name = field.required();
-    if let Some(text) = name.take() {
-        match kubernetes::label(text) {
-            Err(why) => field.refuse_value(text, &why),
-            Ok(()) if earlier.iter().all(|container| container.name != text) => name = Some(text),
-            Ok(()) => field.refuse(format!("Duplicate value: {}", quoted(text))),
-        }
+
+    // All three fields are read before any `?`, so that each one's errors are recorded.
+    let name = container_name(&item.get("name"), earlier);
+    let image = image(&item.get("image"));
+    let pull_policy = item.get("imagePullPolicy").one_of(&PULL_POLICIES);
+    Some(Container { name: name?, image: image?, init, pull_policy })
+}
+
+fn container_name(field: &Field<'_>, earlier: &[Container]) -> Option<String> {
+    let name = field.required()?;
+    if let Err(why) = kubernetes::label(name) {
+        field.refuse_value(name, &why);
+        return None;
     }
-    let field = item.get("image");
-    let mut image = field.required();
-    if let Some(text) = image.take_if(|text| text.trim() != *text) {
-        field.refuse_value(text, "must not have leading or trailing whitespace");
+    if earlier.iter().any(|container| container.name == name) {
+        field.refuse(format!("Duplicate value: {}", quoted(name)));
+        return None;
     }
-    let position = item.get("imagePullPolicy").one_of(&["Always", "IfNotPresent", "Never"]);
-    let pull_policy =
-        position.map(|at| [PullPolicy::Always, PullPolicy::IfNotPresent, PullPolicy::Never][at]);
-    Some(Container { name: name?.to_owned(), image: image?.to_owned(), init, pull_policy })
+    Some(name.to_owned())
+}
+
+fn image(field: &Field<'_>) -> Option<String> {
+    let image = field.required()?;
+    if image.trim() != image {
+        field.refuse_value(image, "must not have leading or trailing whitespace");
+        return None;
+    }
+    Some(image.to_owned())
 }
 
 fn pull_secrets(list: &Field<'_>) -> Vec<SecretName> {
@@ -275,10 +300,16 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The position of an optional text among the allowed ones.
-    fn one_of(&self, allowed: &[&str]) -> Option<usize> {
+    /// The value that `choices` pairs with an optional text.
+    fn one_of<T: Copy>(&self, choices: &[(&str, T)]) -> Option<T> {
         let text = self.text()?;
-        allowed.iter().position(|value| *value == text).ok_or_else(|| self.unsupported(text, allowed)).ok()
+        if let Some((_, value)) = choices.iter().find(|(allowed, _)| *allowed == text) {
+            return Some(*value);
+        }
+
+        let allowed: Vec<&str> = choices.iter().map(|(allowed, _)| *allowed).collect();
+        self.unsupported(text, &allowed);
+        None
     }
 
     fn unsupported(&self, text: &str, allowed: &[&str]) {
