@@ -164,35 +164,45 @@ impl Outbound {
 /// The clients for one set of proxy rules.
 struct Clients {
     client: Client,
-    /// For [`Trust::SystemAnd`]: a fallback that also accepts a server's own listed certificate.
-    listed: Option<Client>,
+    /// For [`Trust::SystemAnd`]: a client that also accepts a server's own listed certificate.
+    fallback: Option<Client>,
 }
 
 impl Clients {
     fn new(policy: &Policy<'_>, proxies: &Rules) -> anyhow::Result<Self> {
-        let builder = || policy.client(proxies.clone());
-        let listed =
-            |pem: &[u8]| anyhow::Ok(builder().tls_backend_preconfigured(certificate::listed(pem)?).build()?);
-
-        Ok(match policy.trust {
-            Trust::System => Self { client: builder().build().ok().context(NO_SYSTEM_CAS)?, listed: None },
-            Trust::Only(pem) => Self { client: listed(pem)?, listed: None },
+        let builder = policy.client(proxies.clone());
+        match policy.trust {
+            Trust::System => {
+                Ok(Self { client: builder.build().ok().context(NO_SYSTEM_CAS)?, fallback: None })
+            }
+            Trust::Only(pem) => Ok(Self { client: trusting_only(pem, builder)?, fallback: None }),
             Trust::SystemAnd(pem) => {
                 let extra = Certificate::from_pem_bundle(pem)?;
-                let listed = (!extra.is_empty()).then(|| listed(pem)).transpose()?;
-                Self { client: builder().tls_certs_merge(extra).build()?, listed }
+                let fallback = if extra.is_empty() {
+                    None
+                } else {
+                    Some(trusting_only(pem, policy.client(proxies.clone()))?)
+                };
+                Ok(Self { client: builder.tls_certs_merge(extra).build()?, fallback })
             }
-        })
+        }
     }
 
     async fn execute(&self, request: Request) -> reqwest::Result<Response> {
-        let again = self.listed.as_ref().zip(request.try_clone());
-        match (self.client.execute(request).await, again) {
+        let Some(fallback) = &self.fallback else { return self.client.execute(request).await };
+
+        let copy = request.try_clone();
+        match (self.client.execute(request).await, copy) {
             // Retrying is safe, because the handshake failed before the request was sent.
-            (Err(error), Some((listed, request))) if is_untrusted(&error) => listed.execute(request).await,
+            (Err(error), Some(copy)) if is_untrusted(&error) => fallback.execute(copy).await,
             (sent, _) => sent,
         }
     }
+}
+
+/// Builds a client that trusts only the certificates in `pem`.
+fn trusting_only(pem: &[u8], builder: ClientBuilder) -> anyhow::Result<Client> {
+    Ok(builder.tls_backend_preconfigured(certificate::listed(pem)?).build()?)
 }
 
 /// Whether the system does not trust the server's certificate. macOS reports some self-signed and
