@@ -30,5 +30,6 @@ pub use verifier::{Credentials, Verified, Verifier, check_record};
 pub const LIFETIME_S_MAX: i64 = 300;
 /// The largest skew of a client's clock that a [`Correction`] offsets, in seconds: 11 minutes.
 pub const CORRECTION_S_MAX: i64 = 660;
-/// Longer tokens are refused without parsing. Ours have about 350 bytes, and at most 650.
-pub const TOKEN_BYTES_MAX: usize = 2_048;
+/// The limit for Pi's own tokens, which a secret key signs. Longer ones are refused without
+/// parsing. They have about 350 bytes, and at most 650.
+pub const OWN_TOKEN_BYTES_MAX: usize = 2_048;

@@ -34,7 +34,7 @@ pub use keys::{InvalidDocument, KeySet, keys_url};
 pub use kind::Kind;
 pub use token::Unverified;
 pub use trusted::Trusted;
-pub use verifier::{VerifiedToken, Verifier};
+pub use verifier::{Verdict, VerifiedToken, Verifier};
 
 /// Longer tokens are refused without parsing. Kubernetes' have up to 2,200 bytes, and GitLab's
 /// with 200 groups about 12,000.

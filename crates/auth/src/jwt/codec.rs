@@ -11,7 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
 use serde_json::{Value, json};
 
-use super::{Audience, Error, LIFETIME_S_MAX, TOKEN_BYTES_MAX};
+use super::{Audience, Error, LIFETIME_S_MAX, OWN_TOKEN_BYTES_MAX};
 use crate::AccessKeyId;
 
 /// The only accepted algorithm.
@@ -78,7 +78,7 @@ pub(super) fn sign(
 
 /// Splits a token and checks its header.
 pub(crate) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
-    if token.len() > TOKEN_BYTES_MAX {
+    if token.len() > OWN_TOKEN_BYTES_MAX {
         return Err(Error::TooLong);
     }
     let (message, signature) = token.rsplit_once('.').ok_or(Error::Malformed)?;

@@ -7,7 +7,7 @@
 
 use pi_types::phrases::{INVALID_CREDENTIAL, TOKEN_BEGINS_IN};
 
-use super::{Audience, LIFETIME_S_MAX, SKEW_S_MAX, TOKEN_BYTES_MAX};
+use super::{Audience, LIFETIME_S_MAX, OWN_TOKEN_BYTES_MAX, SKEW_S_MAX};
 
 /// Why a token was refused. None quotes the token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,8 +29,8 @@ pub enum Error {
         /// A description of valid values.
         expected: &'static str,
     },
-    /// Longer than [`TOKEN_BYTES_MAX`].
-    #[error("the auth token is longer than {TOKEN_BYTES_MAX} bytes")]
+    /// Longer than [`OWN_TOKEN_BYTES_MAX`].
+    #[error("the auth token is longer than {OWN_TOKEN_BYTES_MAX} bytes")]
     TooLong,
     /// The token uses another algorithm, such as `none`.
     #[error("the token's algorithm is not accepted: sign it with EdDSA (Ed25519)")]

@@ -228,8 +228,8 @@ fn the_parts_of_a_token_are_strict_base64url() {
         (format!(" {header}.{claims}.{signature}"), "malformed"),
         (String::new(), "malformed"),
         ("..".to_owned(), "malformed"),
-        ("a".repeat(TOKEN_BYTES_MAX), "malformed"),
-        ("a".repeat(TOKEN_BYTES_MAX + 1), "too_long"),
+        ("a".repeat(OWN_TOKEN_BYTES_MAX), "malformed"),
+        ("a".repeat(OWN_TOKEN_BYTES_MAX + 1), "too_long"),
         ("insecure:acme".to_owned(), "malformed"),
     ] {
         assert_eq!(cause(&fixture.verify(&token)), expected, "{token}");
@@ -480,8 +480,8 @@ fn a_token_of_exactly_the_size_limit_is_verified_and_cached() {
     let times = format!(r#""iat":{NOW_S},"exp":{}"#, NOW_S + 300);
     let padded =
         |bytes| fixture.with_claims(&format!(r#"{{"aud":"prod/us-central1",{times}{:bytes$}}}"#, ""));
-    let longest = (1_200..).map(padded).find(|token| token.len() >= TOKEN_BYTES_MAX).unwrap();
-    assert_eq!(longest.len(), TOKEN_BYTES_MAX);
+    let longest = (1_200..).map(padded).find(|token| token.len() >= OWN_TOKEN_BYTES_MAX).unwrap();
+    assert_eq!(longest.len(), OWN_TOKEN_BYTES_MAX);
 
     let header = format!("Bearer {longest}");
     assert_eq!(fixture.verifier.cached(&header, NOW_MS), None);

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::cache::{Cache, Hash, Proof};
 use super::codec::{self, Times};
-use super::{Audience, Error, LIFETIME_S_MAX, SKEW_S_MAX, TOKEN_BYTES_MAX};
+use super::{Audience, Error, LIFETIME_S_MAX, OWN_TOKEN_BYTES_MAX, SKEW_S_MAX};
 use crate::{AccessKeyId, CredentialRecord};
 
 /// The credentials in this node's applied state. Read on every request, so it must not block.
@@ -56,7 +56,7 @@ impl<C: Credentials> Verifier<C> {
     /// The result for a header whose token was verified before and is still valid. After `None`,
     /// [`Self::verify`] finds the cause.
     pub fn cached(&self, header: &str, now_ms: i64) -> Option<Verified> {
-        let token = crate::strip_bearer(header).filter(|token| token.len() <= TOKEN_BYTES_MAX)?;
+        let token = crate::strip_bearer(header).filter(|token| token.len() <= OWN_TOKEN_BYTES_MAX)?;
         self.recheck(&hash(token), now_ms)?.ok()
     }
 
@@ -67,7 +67,7 @@ impl<C: Credentials> Verifier<C> {
     }
 
     pub(super) fn verify_token(&self, token: &str, now_ms: i64) -> Result<Verified, Error> {
-        if token.len() > TOKEN_BYTES_MAX {
+        if token.len() > OWN_TOKEN_BYTES_MAX {
             return Err(Error::TooLong);
         }
         let hash = hash(token);

@@ -111,12 +111,23 @@ impl Node {
     }
 
     fn verify(&self, header: &str) -> Result<Arc<VerifiedToken>, jwt::Error> {
-        let cached = self.verifier.cached(header, &Records, NOW_MS).map(Ok);
-        cached.or_else(|| self.verifier.verify(header, &Records, NOW_MS)).unwrap().map(|(_, token)| token)
+        if let Some((_, token)) = self.verifier.cached(header, &Records, NOW_MS) {
+            return Ok(token);
+        }
+        decided(self.verifier.verify(header, &Records, NOW_MS)).map(|(_, token)| token)
     }
 
     fn refusal(&self, header: &str) -> Error {
         issuers_error(self.verify(header))
+    }
+}
+
+/// The result for a token that must be recognised as an issuer's.
+fn decided(verdict: Verdict) -> Result<(Arc<CredentialRecord>, Arc<VerifiedToken>), jwt::Error> {
+    match verdict {
+        Verdict::Accepted(proved) => Ok(proved),
+        Verdict::Refused(error) => Err(error),
+        Verdict::NotOidc => panic!("expected an issuer's token"),
     }
 }
 
@@ -190,7 +201,7 @@ fn a_verified_token_ends_with_its_key_but_an_outage_is_no_withdrawal() {
 
     assert!(verified.check(KEYS_END_MS - 1).is_ok());
     assert!(issuers_error(verified.check(KEYS_END_MS)).is_undecided());
-    assert!(issuers_error(node.verifier.verify(&token, &Records, KEYS_END_MS).unwrap()).is_undecided());
+    assert!(issuers_error(decided(node.verifier.verify(&token, &Records, KEYS_END_MS))).is_undecided());
     node.fetch(&[2]);
     assert!(matches!(issuers_error(verified.check(NOW_MS)), Error::KeyWithdrawn(_)));
 }
@@ -224,7 +235,7 @@ fn an_operators_audience_selects_one_credential_of_the_same_issuer() {
     });
     for audience in [json!("api://web"), json!(["account", "api://web", "api://other"])] {
         let token = signed(1, json!({ "aud": audience }));
-        let (record, _) = node.verifier.verify(&token, &Records, NOW_MS).unwrap().unwrap();
+        let (record, _) = decided(node.verifier.verify(&token, &Records, NOW_MS)).unwrap();
         assert_eq!(record.access_key_id, access_key(1));
         assert_eq!(node.verifier.assigned_key(&token), Some(access_key(1)));
     }
@@ -259,7 +270,7 @@ fn two_issuers_may_assign_the_same_audience() {
 
     for (iss, credential) in [(URL, 1), ("https://b.example", 2)] {
         let token = signed(1, json!({ "aud": "api://web", "iss": iss }));
-        let (record, _) = node.verifier.verify(&token, &Records, NOW_MS).unwrap().unwrap();
+        let (record, _) = decided(node.verifier.verify(&token, &Records, NOW_MS)).unwrap();
         assert_eq!(record.access_key_id, access_key(credential));
     }
 }

@@ -15,12 +15,12 @@ use pi_types::credential::{IssuerName, Restrictions, Scope};
 
 use super::keys::Key;
 use super::token::Parsed;
-use super::{Error, Issuer, Kind, TOKEN_BYTES_MAX, Trusted, claim};
+use super::{Issuer, Kind, TOKEN_BYTES_MAX, Trusted, claim};
 use crate::jwt::cache::{Cache, Hash};
 use crate::jwt::codec::{self, Times};
 use crate::jwt::verifier::{check_current, hash};
-use crate::jwt::{self, Audience, Credentials, check_record};
-use crate::{AccessKeyId, CredentialRecord};
+use crate::jwt::{self, Audience, Credentials, OWN_TOKEN_BYTES_MAX, check_record};
+use crate::{AccessKeyId, CredentialRecord, oidc};
 
 /// The cache keeps between this many and twice as many tokens, of about 1 KiB each.
 const CACHED_TOKENS: usize = 4_096;
@@ -55,6 +55,16 @@ impl VerifiedToken {
 /// A credential's current record, and the token that proves it.
 type Proved = (Arc<CredentialRecord>, Arc<VerifiedToken>);
 
+/// The result of [`Verifier::verify`].
+pub enum Verdict {
+    /// The token proves this credential.
+    Accepted(Proved),
+    /// The token is invalid. [`jwt::Error::Issuer`] holds the causes that only OIDC tokens have.
+    Refused(jwt::Error),
+    /// The header has no issuer's token, so the verdict of [`jwt::Verifier`] applies.
+    NotOidc,
+}
+
 /// Verifies issuers' tokens for one region.
 pub struct Verifier {
     here: Audience,
@@ -85,29 +95,29 @@ impl Verifier {
         is_valid.then_some((record, verified))
     }
 
-    /// Verifies the value of the `authorization` metadata. `None` if it is not an issuer's token.
-    pub fn verify(
-        &self,
-        header: &str,
-        credentials: &dyn Credentials,
-        now_ms: i64,
-    ) -> Option<Result<Proved, jwt::Error>> {
-        let token = crate::strip_bearer(header)?;
+    /// Verifies the value of the `authorization` metadata.
+    pub fn verify(&self, header: &str, credentials: &dyn Credentials, now_ms: i64) -> Verdict {
+        let Some(token) = crate::strip_bearer(header) else { return Verdict::NotOidc };
         if token.len() > TOKEN_BYTES_MAX {
-            return Some(Err(Error::TooLong(token.len()).into()));
+            return Verdict::Refused(oidc::Error::TooLong(token.len()).into());
         }
         let Some(parsed) = Parsed::read(token) else {
-            // A long opaque token is refused for its format, not for its length.
-            let is_opaque = token.len() > jwt::TOKEN_BYTES_MAX && token.split('.').count() != 3;
-            return is_opaque.then_some(Err(jwt::Error::Malformed));
+            // The check of Pi's own tokens would blame a long opaque token's length, not its format.
+            let is_long_and_opaque = token.len() > OWN_TOKEN_BYTES_MAX && token.split('.').count() != 3;
+            return if is_long_and_opaque {
+                Verdict::Refused(jwt::Error::Malformed)
+            } else {
+                Verdict::NotOidc
+            };
         };
 
         let hash = hash(token);
-        let verified = self.check(&parsed, &hash, credentials, now_ms).map(Arc::new);
-        Some(verified.map(|verified| {
-            self.cache.lock().insert(hash, Arc::clone(&verified));
-            (Arc::clone(&verified.credential), verified)
-        }))
+        let verified = match self.check(&parsed, &hash, credentials, now_ms) {
+            Ok(verified) => Arc::new(verified),
+            Err(error) => return Verdict::Refused(error),
+        };
+        self.cache.lock().insert(hash, Arc::clone(&verified));
+        Verdict::Accepted((Arc::clone(&verified.credential), verified))
     }
 
     /// The credential that an operator has assigned to the audience of the token in a header. The
@@ -129,20 +139,22 @@ impl Verifier {
         let restrictions = record.grant.restrictions().ok_or(jwt::Error::UnknownKey)?;
         let trust = issuer.trust();
         if token.issuer() != Some(&trust.url) {
-            return Err(Error::WrongIssuer { name: trust.name.clone(), found: describe_issuer(token) }.into());
+            return Err(
+                oidc::Error::WrongIssuer { name: trust.name.clone(), found: describe_issuer(token) }.into()
+            );
         }
         let key = issuer.signer(token, hash, now_ms)?;
 
         let times = codec::times(&token.claims)?;
         let lifetime_s = times.expires_s.saturating_sub(times.issued_s);
         if !(1..=trust.lifetime_max_s).contains(&lifetime_s) {
-            return Err(Error::WrongLifetime { lifetime_s, limit_s: trust.lifetime_max_s }.into());
+            return Err(oidc::Error::WrongLifetime { lifetime_s, limit_s: trust.lifetime_max_s }.into());
         }
         check_times(times, now_ms)?;
 
         // The credential must require a claim that identifies the token's owner, or any user of the
         // issuer could log in. Its creation checked that, but the issuer's settings can change.
-        trust.check(restrictions).map_err(|_| Error::NoOwner(trust.name.clone()))?;
+        trust.check(restrictions).map_err(|_| oidc::Error::NoOwner(trust.name.clone()))?;
         let namespace = check_claims(token, restrictions)?;
         check_record(&record, now_ms)?;
 
@@ -166,14 +178,14 @@ impl Verifier {
 
         let Some((access_key, issuer)) = self.issuers.assigned(token) else {
             let (found, here) = (token.describe("aud"), Box::new(self.here.clone()));
-            return Err(Error::WrongAudience { found, issuer: describe_issuer(token), here }.into());
+            return Err(oidc::Error::WrongAudience { found, issuer: describe_issuer(token), here }.into());
         };
         let name = &issuer.trust().name;
         let uses_issuer = |record: &Arc<CredentialRecord>| {
             record.grant.binding().is_some_and(|binding| binding.issuer() == name)
         };
         let record = credentials.lookup(&access_key).filter(uses_issuer);
-        Ok((record.ok_or_else(|| Error::AudienceWithoutCredential(name.clone()))?, issuer))
+        Ok((record.ok_or_else(|| oidc::Error::AudienceWithoutCredential(name.clone()))?, issuer))
     }
 }
 
@@ -184,8 +196,8 @@ fn describe_issuer(token: &Parsed<'_>) -> String {
 /// Checks the times like those of any token, but with errors that do not blame the caller's clock.
 fn check_times(times: Times, now_ms: i64) -> Result<(), jwt::Error> {
     check_current(times, now_ms.div_euclid(1_000)).map_err(|error| match error {
-        jwt::Error::Expired { ago_s } => Error::Expired { ago_s }.into(),
-        jwt::Error::NotYetValid { ahead_s } => Error::NotYetValid { ahead_s }.into(),
+        jwt::Error::Expired { ago_s } => oidc::Error::Expired { ago_s }.into(),
+        jwt::Error::NotYetValid { ahead_s } => oidc::Error::NotYetValid { ahead_s }.into(),
         other => other,
     })
 }
@@ -194,7 +206,7 @@ fn check_times(times: Times, now_ms: i64) -> Result<(), jwt::Error> {
 fn check_claims(token: &Parsed<'_>, restrictions: &Restrictions) -> Result<Option<Namespace>, jwt::Error> {
     let mut bound = restrictions.binding().into_iter().flat_map(|binding| binding.claims());
     if let Some((name, _)) = bound.find(|(name, value)| !claim::matches(token.claims.get(*name), value)) {
-        return Err(Error::ClaimDiffers { name: name.clone(), found: token.describe(name) }.into());
+        return Err(oidc::Error::ClaimDiffers { name: name.clone(), found: token.describe(name) }.into());
     }
 
     if *restrictions.scope() != Scope::OfToken {

@@ -158,9 +158,13 @@ impl Identities {
             Ok(verified) => return Ok((verified.record, None)),
             Err(error) => error,
         };
-        // `None` if the token is not an OIDC issuer's. The error of the first check then applies.
-        let by_issuer = header.and_then(|it| self.oidc.verify(it, self.verifier.credentials(), now_ms));
-        by_issuer.unwrap_or(Err(by_key)).map(|(record, oidc_token)| (record, Some(oidc_token)))
+        let Some(header) = header else { return Err(by_key) };
+
+        match self.oidc.verify(header, self.verifier.credentials(), now_ms) {
+            oidc::Verdict::Accepted((record, oidc_token)) => Ok((record, Some(oidc_token))),
+            oidc::Verdict::Refused(by_issuer) => Err(by_issuer),
+            oidc::Verdict::NotOidc => Err(by_key),
+        }
     }
 
     /// The access key of the credential that the token in a header claims. The token is not

@@ -6,7 +6,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pi_auth::jwt::Credentials;
-use pi_auth::oidc::{Issuer, KeySet, Kind, Trust, Trusted, Unverified, Verifier, keys_url};
+use pi_auth::oidc::{Issuer, KeySet, Kind, Trust, Trusted, Unverified, Verdict, Verifier, keys_url};
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, PublicKey};
 use pi_types::credential::RawRestrictions;
 use serde_json::Value;
@@ -105,13 +105,15 @@ fn verify_for(credential: &Only, url: &str, token: &str, keys: KeySet) -> Outcom
     trusted.replace(vec![Arc::new(issuer)]);
 
     let verifier = Verifier::new("pi/us-central1".parse().expect("an audience"), trusted);
-    let verified =
-        verifier.verify(&format!("Bearer {token}"), credential, NOW_MS).ok_or("not an issuer's token")?;
-    verified.map(drop).map_err(|error| {
-        let text = error.to_string();
-        assert!(text.len() < 4_096 && !text.contains(char::is_control), "unsafe to show: {text:?}");
-        Refused(text)
-    })
+    match verifier.verify(&format!("Bearer {token}"), credential, NOW_MS) {
+        Verdict::Accepted(_) => Ok(()),
+        Verdict::NotOidc => Err("not an issuer's token".into()),
+        Verdict::Refused(error) => {
+            let text = error.to_string();
+            assert!(text.len() < 4_096 && !text.contains(char::is_control), "unsafe to show: {text:?}");
+            Err(Refused(text))
+        }
+    }
 }
 
 fn verify(token: &str, keys: KeySet) -> Outcome {

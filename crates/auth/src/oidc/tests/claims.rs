@@ -74,7 +74,7 @@ fn a_service_accounts_token_is_limited_to_its_namespace() {
     let (node, records) =
         (Node::new(|trust| trust.kind = Kind::Kubernetes), restricted(namespace_from_token()));
     let namespace = |sub: &str| {
-        let verified = node.verifier.verify(&signed(1, json!({ "sub": sub })), &records, NOW_MS).unwrap();
+        let verified = decided(node.verifier.verify(&signed(1, json!({ "sub": sub })), &records, NOW_MS));
         verified.map(|(_, token)| token.namespace.clone())
     };
     assert_eq!(namespace("system:serviceaccount:prod:sync"), Ok("prod".parse().ok()));
@@ -141,7 +141,7 @@ fn a_token_is_an_issuers_if_it_names_one_or_selects_a_credential() {
         (json!({ "kid": access_key(1).as_str() }), false),
     ] {
         let verdict = node.verifier.verify(&signed(1, changes.clone()), &Records, NOW_MS);
-        assert_eq!(verdict.is_some(), is_issued, "{changes}");
+        assert_eq!(!matches!(verdict, Verdict::NotOidc), is_issued, "{changes}");
     }
 }
 
@@ -161,8 +161,9 @@ fn a_token_may_have_exactly_the_size_limit() {
 #[test]
 fn an_opaque_token_is_malformed_only_if_it_is_too_long_for_a_secret_key() {
     let node = Node::new(|_| {});
-    let is_refused =
-        |token: String| node.verifier.verify(&format!("Bearer {token}"), &Records, NOW_MS).is_some();
+    let is_refused = |token: String| {
+        matches!(node.verifier.verify(&format!("Bearer {token}"), &Records, NOW_MS), Verdict::Refused(_))
+    };
     assert_eq!([2_048, 2_049].map(|bytes| is_refused("x".repeat(bytes))), [false, true]);
     assert!(!is_refused(format!("x.x.{}", "x".repeat(3_000))));
 }
