@@ -115,10 +115,10 @@ pub struct Removal {
 
 /// The writer's storage. A trait so that tests can inject failures.
 pub trait Sink: Send + 'static {
-    /// Opens the trail and finds its end. Also truncates any records after `known`, the last synced
-    /// one: they were never acknowledged, and may be incomplete. If the trail ends before `known`,
-    /// the next record after `known` starts a new segment.
-    fn open(&mut self, known: Option<Head>) -> io::Result<Opened>;
+    /// Opens the trail and finds its end. `last_synced` is `None` when a process starts. Records
+    /// after it are truncated: they were never acknowledged, and may be incomplete. If the trail
+    /// ends before it, the next record after it starts a new segment.
+    fn open(&mut self, last_synced: Option<Head>) -> io::Result<Opened>;
 
     /// Fails with [`io::ErrorKind::NotFound`] if the open segment was deleted, replaced or
     /// truncated.
@@ -243,38 +243,38 @@ impl Files {
         Ok(())
     }
 
-    /// Finds the last valid record, and truncates everything after it.
-    fn find_end(&self, known: Option<Head>) -> io::Result<(Opened, Option<Segment>)> {
+    /// Finds the last valid record, and truncates everything after it. Also returns its segment.
+    fn find_end(&self, last_synced: Option<Head>) -> io::Result<(Opened, Option<Segment>)> {
         let mut opened = Opened::default();
         for segment in segments(&self.options.dir)?.into_iter().rev() {
-            pi_runtime::files::check_size(&segment.path, 2 * crate::options::SEGMENT_BYTES.end()).map_err(
-                |error| io::Error::new(error.kind(), format!("{}: {error}", segment.path.display())),
-            )?;
-            let bytes = fs::read(&segment.path)?;
-            let (head, valid) = valid_part(&bytes, segment.first, known);
-            let rest = &bytes[valid..];
-            opened.cut_bytes += rest.len() as u64;
-            // Unacknowledged records can be discarded, but other lines may be evidence.
-            let next = head.map_or(segment.first, |head| head.sequence + 1);
-            if known.is_none_or(|known| next <= known.sequence) && rest.contains(&b'\n') {
-                opened.cut_kept_in = Some(self.keep(&segment, valid, rest)?);
+            let scan = Scan::read(&segment, last_synced)?;
+            opened.cut_bytes += scan.rest.len() as u64;
+            if scan.rest_may_be_evidence {
+                opened.cut_kept_in = Some(self.keep(&segment, scan.valid_bytes, &scan.rest)?);
             }
-            let Some(head) = head else {
+
+            let Some(head) = scan.last_valid else {
                 fs::remove_file(&segment.path)?;
                 continue;
             };
-            if !rest.is_empty() {
-                let Allocated { file, capacity } = Allocated::open(&segment.path, &self.options)?;
-                file.set_len(valid as u64)?;
-                // Truncating also frees the preallocation. `reserve` reports a lack of space.
-                _ = preallocate(&file, capacity);
-                file.sync_all()?;
+            let bytes = scan.valid_bytes as u64;
+            if !scan.rest.is_empty() {
+                self.truncate(&segment, bytes)?;
             }
-            return Ok((Opened { head, ..opened }, Some(Segment { bytes: valid as u64, ..segment })));
+            return Ok((Opened { head, ..opened }, Some(Segment { bytes, ..segment })));
         }
         Ok((opened, None))
     }
 
+    fn truncate(&self, segment: &Segment, bytes: u64) -> io::Result<()> {
+        let Allocated { file, capacity } = Allocated::open(&segment.path, &self.options)?;
+        file.set_len(bytes)?;
+        // Truncating also frees the preallocation. `reserve` reports a lack of space.
+        _ = preallocate(&file, capacity);
+        file.sync_all()
+    }
+
+    /// Saves the bytes that are about to be truncated at offset `at`.
     fn keep(&self, segment: &Segment, at: usize, bytes: &[u8]) -> io::Result<PathBuf> {
         // The same offset can be truncated repeatedly, and earlier copies must survive.
         for attempt in 0.. {
@@ -285,6 +285,20 @@ impl Files {
             }
         }
         unreachable!("the loop above ends only by returning")
+    }
+
+    /// Makes an existing segment the open one.
+    fn resume(&mut self, segment: Segment) -> io::Result<()> {
+        let space = Allocated::open(&segment.path, &self.options)?;
+        // New records depend on what the previous process wrote but may not have synced.
+        space.file.sync_all()?;
+        let metadata = space.file.metadata()?;
+        let created = metadata.created().or_else(|_| metadata.modified())?;
+        self.open = Some(OpenSegment { space, path: segment.path, bytes: segment.bytes, created });
+
+        // A full disk must not prevent opening. The writer retries and logs the failure.
+        _ = self.reserve();
+        Ok(())
     }
 
     /// Makes the reserve the open segment.
@@ -329,24 +343,18 @@ impl Files {
 }
 
 impl Sink for Files {
-    fn open(&mut self, known: Option<Head>) -> io::Result<Opened> {
+    fn open(&mut self, last_synced: Option<Head>) -> io::Result<Opened> {
         (self.open, self.reserve) = (None, None);
         self.prepare_dir()?;
-        let (opened @ Opened { head, .. }, segment) = self.find_end(known)?;
-        let last = known.unwrap_or(head);
+        let (opened, last_segment) = self.find_end(last_synced)?;
         self.written = segments(&self.options.dir)?.iter().map(|segment| segment.bytes).sum();
-        match segment.filter(|_| head == last) {
-            None => self.rotate(last.sequence + 1)?,
-            Some(segment) => {
-                let space = Allocated::open(&segment.path, &self.options)?;
-                // New records depend on what the previous process wrote but may not have synced.
-                space.file.sync_all()?;
-                let metadata = space.file.metadata()?;
-                let created = metadata.created().or_else(|_| metadata.modified())?;
-                self.open = Some(OpenSegment { space, path: segment.path, bytes: segment.bytes, created });
-                // A full disk must not prevent opening. The writer retries and logs the failure.
-                _ = self.reserve();
-            }
+
+        // The two differ if another program has removed records. The chain then continues after
+        // the removed records, in a new segment.
+        let end_of_chain = last_synced.unwrap_or(opened.head);
+        match last_segment {
+            Some(segment) if opened.head == end_of_chain => self.resume(segment)?,
+            _ => self.rotate(end_of_chain.sequence + 1)?,
         }
         sync_dir(&self.options.dir)?;
         Ok(opened)
@@ -464,15 +472,43 @@ fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
+/// A segment's content, divided after its last valid record.
+struct Scan {
+    last_valid: Option<Head>,
+    valid_bytes: usize,
+    /// The bytes after `last_valid`.
+    rest: Vec<u8>,
+    /// Whether `rest` has whole lines, and may include records that were acknowledged.
+    rest_may_be_evidence: bool,
+}
+
+impl Scan {
+    /// Reads a segment, and changes nothing. Records after `last_synced` do not count as valid.
+    fn read(segment: &Segment, last_synced: Option<Head>) -> io::Result<Self> {
+        pi_runtime::files::check_size(&segment.path, 2 * crate::options::SEGMENT_BYTES.end())
+            .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", segment.path.display())))?;
+        let mut bytes = fs::read(&segment.path)?;
+
+        // A process that starts does not know which records the previous one acknowledged.
+        let acknowledged_max = last_synced.map_or(u64::MAX, |head| head.sequence);
+        let (last_valid, valid_bytes) = valid_part(&bytes, segment.first, acknowledged_max);
+        let rest = bytes.split_off(valid_bytes);
+
+        let first_of_rest = last_valid.map_or(segment.first, |head| head.sequence + 1);
+        let rest_may_be_evidence = first_of_rest <= acknowledged_max && rest.contains(&b'\n');
+        Ok(Self { last_valid, valid_bytes, rest, rest_may_be_evidence })
+    }
+}
+
 /// Returns the last record and the length of a segment's valid prefix.
-fn valid_part(bytes: &[u8], first: u64, known: Option<Head>) -> (Option<Head>, usize) {
+fn valid_part(bytes: &[u8], first: u64, sequence_max: u64) -> (Option<Head>, usize) {
     let mut head = None;
     let mut valid = 0;
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {
         let Some(Ok(link)) = line.strip_suffix(b"\n").map(Link::read) else { break };
         // Only `verify` checks that the first record follows the previous segment.
         let follows = head.map_or(link.sequence == first, |head| link.before() == head);
-        if !follows || known.is_some_and(|known| link.sequence > known.sequence) {
+        if !follows || link.sequence > sequence_max {
             break;
         }
         head = Some(link.head());

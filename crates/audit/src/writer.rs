@@ -113,6 +113,10 @@ struct Shared {
     lingering: AtomicBool,
     /// The number of records that the writer has not begun to write.
     queued: AtomicUsize,
+    /// The total of records that callers have tried to queue.
+    offered: AtomicU64,
+    /// The total of those records that were written, deferred, refused or dropped.
+    finished: AtomicU64,
     /// The number of records that a failing trail keeps in its backlog.
     deferred: AtomicUsize,
     /// Records that were dropped, and waiting callers that were refused, since the last report.
@@ -153,32 +157,14 @@ impl Audit {
 
     /// Like [`Audit::start`], with the given storage.
     pub fn start_on<S: Sink>(sink: S, options: Options, origin: Origin) -> io::Result<Self> {
-        let started = Self::start_with(sink, options, origin, |writer, items| {
-            let thread = std::thread::Builder::new().name("audit".to_owned());
-            let thread = thread.spawn(move || writer.run(&items))?.thread().clone();
-            Ok((Box::new(move || thread.unpark()) as Wake, ()))
-        });
-        started.map(|(audit, ())| audit)
+        let (handle, writer, items) = Handle::open(sink, options, origin)?;
+        let builder = std::thread::Builder::new().name("audit".to_owned());
+        let thread = builder.spawn(move || writer.run(&items))?.thread().clone();
+        Ok(Self::new(handle, Box::new(move || thread.unpark())))
     }
 
-    /// Opens the trail, and passes its writer to `launch`.
-    fn start_with<S: Sink, T>(
-        sink: S,
-        options: Options,
-        origin: Origin,
-        launch: impl FnOnce(Writer<S>, Queue) -> io::Result<(Wake, T)>,
-    ) -> io::Result<(Self, T)> {
-        let (dir, queue_records_max) = (options.dir.clone(), options.queue_records_max);
-        let (queue, items) = sync_channel(queue_records_max);
-        let shared = Arc::new(Shared { probe: Some(sink.probe()), ..Shared::default() });
-        let denials_per_s = options.denials_per_second_max as usize;
-        let mut writer = Writer::new(sink, options, origin, Arc::clone(&shared));
-        // Opened before the thread starts, so that the first request sees the real state.
-        writer.try_open();
-        let forwarder = Forwarder::start(&writer.options, &shared.progress)?;
-        let (wake, launched) = launch(writer, items)?;
-        let handle = Handle { dir, queue, shared, wake, forwarder, denials_per_s, queue_records_max };
-        Ok((Self { handle: Some(Arc::new(handle)) }, launched))
+    fn new(handle: Handle, wake: Wake) -> Self {
+        Self { handle: Some(Arc::new(Handle { wake, ..handle })) }
     }
 
     /// Queues a record without blocking. If the queue is full, the record is dropped and counted.
@@ -243,10 +229,10 @@ impl Audit {
     /// Waits until the writer has taken the records that are queued now, and has ended that write.
     pub async fn catch_up(&self) {
         let Some(handle) = &self.handle else { return };
-        // The write that is running may have begun before those records were queued.
-        let enough = self.status().syncs + 2;
-        let is_busy = || handle.shared.queued.load(Ordering::Relaxed) > 0 || !self.pending_write().is_zero();
-        while is_busy() && self.status().syncs < enough {
+        let Shared { offered, finished, .. } = &*handle.shared;
+
+        let offered_so_far = offered.load(Ordering::Relaxed);
+        while finished.load(Ordering::Acquire) < offered_so_far {
             tokio::time::sleep(CATCH_UP_EVERY).await;
         }
     }
@@ -298,13 +284,32 @@ impl Audit {
 }
 
 impl Handle {
+    /// Opens the trail. The caller runs the writer on the queue, and gives [`Audit::new`] the
+    /// function that wakes it.
+    fn open<S: Sink>(sink: S, options: Options, origin: Origin) -> io::Result<(Self, Writer<S>, Queue)> {
+        let (dir, queue_records_max) = (options.dir.clone(), options.queue_records_max);
+        let denials_per_s = options.denials_per_second_max as usize;
+        let (queue, items) = sync_channel(queue_records_max);
+        let shared = Arc::new(Shared { probe: Some(sink.probe()), ..Shared::default() });
+
+        // Opened before the writer runs, so that the first request sees the real state.
+        let mut writer = Writer::new(sink, options, origin, Arc::clone(&shared));
+        writer.try_open();
+        let forwarder = Forwarder::start(&writer.options, &shared.progress)?;
+
+        let wake = Box::new(|| ());
+        Ok((Self { dir, queue, shared, wake, forwarder, denials_per_s, queue_records_max }, writer, items))
+    }
+
     /// Returns false if the queue is full.
     fn try_queue(&self, record: Pending) -> bool {
         // Counted first, so that the writer never subtracts a record that is not counted.
         self.shared.queued.fetch_add(1, Ordering::Relaxed);
+        self.shared.offered.fetch_add(1, Ordering::Relaxed);
         let is_queued = self.queue.try_send(Item::Record(record)).is_ok();
         if !is_queued {
             self.shared.queued.fetch_sub(1, Ordering::Relaxed);
+            self.shared.finished.fetch_add(1, Ordering::Relaxed);
         }
         is_queued
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use super::thread::{Writer, take};
-use super::{Audit, Origin, Queue, Wake};
+use super::{Audit, Handle, Origin, Queue};
 use crate::files::Sink;
 use crate::options::Options;
 
@@ -23,10 +23,9 @@ impl Audit {
         origin: Origin,
         wake: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, Stepper<S>)> {
-        Self::start_with(sink, options, origin, |writer, items| {
-            writer.shared.lingering.store(true, Ordering::Relaxed);
-            Ok((Box::new(wake) as Wake, Stepper { writer, items }))
-        })
+        let (handle, writer, items) = Handle::open(sink, options, origin)?;
+        writer.shared.lingering.store(true, Ordering::Relaxed);
+        Ok((Self::new(handle, Box::new(wake)), Stepper { writer, items }))
     }
 }
 

@@ -190,9 +190,15 @@ impl<S: Sink> Writer<S> {
         Some(gap)
     }
 
-    /// Writes a batch and answers its waiting callers.
+    /// Writes a batch from the queue, and answers its waiting callers.
     pub(super) fn write(&mut self, batch: &mut Vec<Pending>) {
-        self.shared.queued.fetch_sub(batch.len(), Ordering::Relaxed);
+        let taken = batch.len();
+        self.shared.queued.fetch_sub(taken, Ordering::Relaxed);
+        self.write_or_defer(batch);
+        self.shared.finished.fetch_add(taken as u64, Ordering::Release);
+    }
+
+    fn write_or_defer(&mut self, batch: &mut Vec<Pending>) {
         let now = Instant::now();
         for refusals in &self.shared.refusals {
             batch.extend(refusals.lock().take_due(now).into_iter().map(|body| (body, None)));

@@ -71,6 +71,23 @@ fn a_waiting_caller_wakes_the_writer_and_is_answered_after_one_sync() {
     assert_eq!((audit.status().syncs, audit.status().head.sequence), (2, 3), "the start has its own record");
 }
 
+#[tokio::test]
+async fn catching_up_waits_only_for_the_records_that_were_queued_before() {
+    let dir = tempfile::tempdir().unwrap();
+    let (audit, stepper, _) = start(dir.path());
+    assert!(poll(pin!(audit.catch_up())).is_ready());
+
+    // The queue has no room for the ninth record.
+    (1..=9).for_each(|number| audit.record(body(number)));
+    let mut catching_up = pin!(audit.catch_up());
+    assert!(poll(catching_up.as_mut()).is_pending());
+
+    let _stepper = stepper.step().unwrap();
+    audit.record(body(10));
+    tokio::time::timeout(Duration::from_secs(60), catching_up).await.unwrap();
+    assert_eq!(numbers(dir.path()), Vec::from_iter(1..=8));
+}
+
 #[test]
 fn rejections_get_half_of_the_queue_and_accesses_three_quarters() {
     let dir = tempfile::tempdir().unwrap();
