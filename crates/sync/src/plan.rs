@@ -11,6 +11,7 @@
 mod account;
 mod marks;
 mod observed;
+mod older_copies;
 mod personal;
 mod step;
 #[cfg(test)]

@@ -64,53 +64,28 @@ impl Write {
     }
 }
 
-impl Plan<'_> {
-    /// Infers which Raft group wrote a copy that does not record it, from the other `secrets` of
-    /// its namespace, and notes the result in `facts`.
-    ///
-    /// Compatibility with 0.3.0: it recorded no group, and kept all its copies equal to one region.
-    /// If a group has the secret of one such copy, the others are from that group too. For example,
-    /// the copies `app` and `ci` record no group, and the region lists only the uid of `app`. Then
-    /// it also had `ci`, whose copy may be deleted.
-    ///
-    /// Compatibility with 0.2.0: its copies do not record their tenant either. The region lists
-    /// only the secrets of the sync's tenant, so the same match shows that they belong to that
-    /// tenant.
-    ///
-    /// The result is remembered, because rewriting `app` adds a group to it, after which it proves
-    /// nothing about `ci`.
-    pub(crate) fn infer_group<'f>(
-        &self,
-        observed: &Observed,
-        mut secrets: impl Iterator<Item = &'f Observed>,
-        facts: &mut Facts,
-    ) {
-        let kind = self.ownership(observed);
-        let is_candidate =
-            |observed: &Observed| observed.mark(GROUP).is_none() && self.ownership(observed) == kind;
-        let entry = (kind, self.listing.group.clone());
-        if matches!(kind, Ownership::Own | Ownership::Legacy)
-            && is_candidate(observed)
-            && !facts.inferred_groups.contains(&entry)
-            && secrets.any(|other| self.is_listed(other) && is_candidate(other))
-        {
-            facts.inferred_groups.insert(entry);
-        }
-    }
+/// Where a copy comes from, as far as the region that answers can tell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// The region has the copy's secret, or had it and deleted it.
+    ThisInstallation,
+    /// The copy records another Raft group, and the region does not have its secret.
+    OtherInstallation,
+    /// Compatibility with 0.3.0: the copy records no group, and none could be inferred.
+    Unknown,
+}
 
-    /// Whether the region that answers has this copy's secret, or had it and deleted it.
-    fn knows(&self, observed: &Observed, facts: &Facts) -> bool {
-        self.is_listed(observed)
-            || match observed.mark(GROUP) {
-                Some(group) => group == self.own_group(),
-                None => {
-                    observed.is_written_by_sync
-                        && self.restores_of(observed) == self.listing.restores
-                        && facts
-                            .inferred_groups
-                            .contains(&(self.ownership(observed), self.listing.group.clone()))
-                }
-            }
+impl Plan<'_> {
+    fn source_of(&self, observed: &Observed, facts: &Facts) -> Source {
+        if self.is_listed(observed) {
+            return Source::ThisInstallation;
+        }
+        match observed.mark(GROUP) {
+            Some(group) if group == self.own_group() => Source::ThisInstallation,
+            Some(_) => Source::OtherInstallation,
+            None if self.has_inferred_group(observed, facts) => Source::ThisInstallation,
+            None => Source::Unknown,
+        }
     }
 
     /// The step for a name that the sync [maintains](Self::maintains).
@@ -141,31 +116,27 @@ impl Plan<'_> {
 
     /// The step for a Secret whose name Pi does not have, or whose namespace is not selected.
     pub(crate) fn step_without_original(&self, observed: &Observed, facts: &Facts) -> Step {
-        let ownership = self.ownership(observed);
-        if !matches!(ownership, Ownership::Own | Ownership::Legacy) || !self.is_responsible_for(observed) {
+        if !self.is_copy(observed) || !self.is_responsible_for(observed) {
             return Step::Nothing;
         }
+        let source = self.source_of(observed, facts);
 
-        let is_known = self.knows(observed, facts);
-        // With `--keep`, only a copy that is clearly from another installation gets a warning.
-        let is_of_other_installation =
-            !is_known && observed.mark(GROUP).is_some() && self.listing.restores == 0;
-        if self.keep && !is_of_other_installation {
-            Step::Nothing
-        } else if observed.is_deleted {
-            Step::Leave(self.held_by_finalizer(observed, "was deleted, but still has its password"))
-        } else if !is_known && ownership == Ownership::Legacy {
-            Step::Leave(format!(
-                "{LEGACY}. Pi has no matching secret. pi sync does not delete Secrets of unknown tenants. \
-                 To delete the Secret yourself: `{}`",
-                self.delete_command(&observed.name)
-            ))
-        } else if !is_known {
-            Step::Leave(self.unknown_to_region(observed))
-        } else if self.is_from_later_restore(observed) {
-            Step::Refuse(self.outdated_nodes(observed))
-        } else {
-            Step::Delete
+        // With `--keep`, a copy gets a warning only if no restore explains its other installation.
+        let is_unexplained = source == Source::OtherInstallation && self.listing.restores == 0;
+        if self.keep && !is_unexplained {
+            return Step::Nothing;
+        }
+        if observed.is_deleted {
+            return Step::Leave(self.held_by_finalizer(observed, "was deleted, but still has its password"));
+        }
+
+        match (source, self.ownership(observed)) {
+            (Source::ThisInstallation, _) if self.is_from_later_restore(observed) => {
+                Step::Refuse(self.outdated_nodes(observed))
+            }
+            (Source::ThisInstallation, _) => Step::Delete,
+            (_, Ownership::Legacy) => Step::Leave(self.unknown_tenant(observed)),
+            _ => Step::Leave(self.unknown_to_region(observed)),
         }
     }
 
@@ -176,9 +147,10 @@ impl Plan<'_> {
         observed: &Observed,
         facts: &Facts,
     ) -> Result<Write, String> {
+        let is_known = self.source_of(observed, facts) == Source::ThisInstallation;
         let (what, alternative) = match self.ownership(observed) {
             _ if !observed.is_pull_secret => ("this Secret is not an image pull secret".to_owned(), ""),
-            Ownership::Own if self.knows(observed, facts) => return Ok(Write::Update),
+            Ownership::Own if is_known => return Ok(Write::Update),
             // With `former_region`: a user has relabelled another region's copy for this region.
             Ownership::Own
                 if self.adopt
@@ -188,7 +160,7 @@ impl Plan<'_> {
                 return Ok(Write::Adopt);
             }
             Ownership::Own => return Err(self.unknown_to_region(observed) + ADOPT),
-            Ownership::Legacy if self.adopt || self.knows(observed, facts) => {
+            Ownership::Legacy if self.adopt || is_known => {
                 return Ok(Write::AdoptLegacy);
             }
             Ownership::Legacy => (LEGACY.to_owned(), ADOPT),
@@ -210,7 +182,7 @@ impl Plan<'_> {
     }
 
     /// How often this region had been restored when it wrote a copy.
-    fn restores_of(&self, observed: &Observed) -> u64 {
+    pub(super) fn restores_of(&self, observed: &Observed) -> u64 {
         let count = observed.annotation(RESTORES).split_once(':').filter(|(of, _)| *of == self.owner.region);
         count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
     }
@@ -219,6 +191,14 @@ impl Plan<'_> {
     /// before a restore can still form a majority, so their reads are linearizable and yet old.
     fn is_from_later_restore(&self, observed: &Observed) -> bool {
         self.restores_of(observed) > self.listing.restores
+    }
+
+    fn unknown_tenant(&self, observed: &Observed) -> String {
+        format!(
+            "{LEGACY}. Pi has no matching secret. pi sync does not delete Secrets of unknown tenants. To \
+             delete the Secret yourself: `{}`",
+            self.delete_command(&observed.name)
+        )
     }
 
     fn unknown_to_region(&self, observed: &Observed) -> String {
