@@ -24,7 +24,9 @@ impl Setup {
                 "reload the changed servers (`systemctl reload pi-region`, or `pi-gateway`)"
             }
             Self::ClusterFile => "run `pi cluster deploy -f FILE`",
-            Self::Chart => "run `pi-region generate FILE`, apply secrets.yaml, and run `helm upgrade`",
+            Self::Chart => {
+                "run `pi cluster deploy -f FILE`, or generate and apply the files for your own `helm upgrade`"
+            }
         }
     }
 
@@ -41,7 +43,9 @@ impl Setup {
     /// The command that starts or restarts a node. `verb` is that of `systemctl`.
     pub(crate) fn service(self, verb: &str, id: NodeId) -> String {
         match self {
-            Self::Chart => format!("`kubectl delete pod pi-node-{id}-0`"),
+            Self::Chart => {
+                format!("`kubectl delete pod pi-node-{id}-0`, unless the Helm value `hold` lists the node")
+            }
             Self::SingleCommands | Self::ClusterFile => format!("`systemctl {verb} pi-region`"),
         }
     }

@@ -12,26 +12,58 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use pi_auth::pki::MONITOR_NAME;
+use pi_health::Setup;
 use pi_net::ServerAuth;
 use pi_node::config::Checked;
 use pi_raft::{Member, NodeId};
 use pi_runtime::process::User;
+use pi_types::phrases::NO_CHANGE;
 use pi_types::terminal::shell_word;
 
 /// The timeout for probing whether another node is still running.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The step after a restore or a recovery in a [held pod](is_in_held_pod).
-const RELEASE_HOLD: &str = "Remove `hold` from the chart's values, and run `roll_out` or commit that change. \
-     That starts this node, and adds the other nodes \
-     (/usr/share/doc/pi-secrets/operating/kubernetes-backups.md)";
+const RELEASE_HOLD: &str = "Remove `hold`: run `pi cluster deploy -f cluster.toml`, or upgrade the Helm \
+     release without that value. That starts this node, and adds the other nodes \
+     (/usr/share/doc/pi-secrets/operating/backups.md)";
 
 /// Whether this is a pod that the Helm chart has started without its server. The chart then starts
 /// and stops the nodes, so the advice for machines does not apply.
 fn is_in_held_pod() -> bool {
     std::env::var_os("CHART_HELD").is_some()
+}
+
+/// In a pod of the Helm chart, replaces the store's errors whose advice is for machines. `path` is
+/// that of `config`.
+pub(crate) fn advise_in_pod(error: anyhow::Error, config: &Checked, path: &Path) -> anyhow::Error {
+    if !is_in_held_pod() && crate::setup::of(path) != Setup::Chart {
+        return error;
+    }
+
+    let (id, region) = (config.identity.node_id, &config.identity.region);
+    match error.downcast_ref() {
+        Some(pi_storage::Error::Locked { .. }) if is_in_held_pod() => {
+            anyhow!(
+                "another restore or recovery is running in this pod. {NO_CHANGE}. Wait until it has ended"
+            )
+        }
+        Some(pi_storage::Error::Locked { .. }) => anyhow!(
+            "this pod is not held, so the server of node {id} is using the volume. {NO_CHANGE}. To hold it: \
+             `pi cluster deploy -f cluster.toml -r {region} --hold {id}`. If the chart's value `hold` already \
+             lists the node, delete this pod, which then comes back held"
+        ),
+        Some(pi_storage::Error::HoldsNode { .. }) => anyhow!(
+            "the volume of node {id} is not empty: it already has a region's data. {NO_CHANGE}.\n\
+             If that is the right data, do not restore again. {RELEASE_HOLD}.\n\
+             To restore another backup, move all ids to the cluster file's `removed`, give `nodes` unused ones, \
+             and run `pi cluster restore -f cluster.toml -r {region} BACKUP`. Do not restore onto another of the \
+             present nodes, which would split the region into two copies"
+        ),
+        _ => error,
+    }
 }
 
 /// Refuses to start a new Raft group while another member is running, or as a user whose files the
@@ -42,7 +74,8 @@ fn check_new_group<'a>(
 ) -> anyhow::Result<()> {
     check_owner(&config.plain.data_dir)?;
     let stop_others = if is_in_held_pod() {
-        "put that node into the cluster file's `removed`, roll that out with `hold`, and wait until its pod is gone"
+        "put that node into the cluster file's `removed`, deploy that with this node held (`pi cluster deploy -f \
+         cluster.toml --hold ID`), and wait until its pod is gone"
     } else {
         "run `systemctl disable --now pi-region` on every other node, also on a new node at that address"
     };

@@ -16,6 +16,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// An error of the RocksDB store.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "each variant's message explains its fields")]
 pub enum Error {
     /// A file operation failed.
     #[error("{path}: cannot {action}{}", remedy(.source))]

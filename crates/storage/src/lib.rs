@@ -34,4 +34,6 @@ pub mod rocks;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "rocksdb")]
+pub use error::Error;
 pub use position::PurgeLimit;

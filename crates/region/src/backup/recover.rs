@@ -178,7 +178,7 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
     // A majority can continue by itself, without losing writes.
     let left: BTreeSet<_> = others.iter().chain([me]).map(|survivor| survivor.node).collect();
     let continue_steps = if is_in_held_pod() {
-        "Instead, remove `hold` from the chart's values, and run `roll_out` or commit that change"
+        RELEASE_HOLD
     } else {
         "1. If node addresses have changed, list the new ones in `raft.moved` on each node \
          (/usr/share/doc/pi-secrets/operating/scaling.md).\n\
@@ -229,21 +229,22 @@ fn rebootstrap_alone(config: &Checked, members: &Membership, others: &[Survivor]
         "recovered: node {} is now the region's only member, at Raft log entry {}\nnext:\n",
         config.identity.node_id, group.at.index
     );
-    for (number, step) in (1..).zip(next_steps(others)) {
+    for (number, step) in (1..).zip(next_steps(config, others)) {
         writeln!(text, "{number}. {step}")?;
     }
     Ok(text)
 }
 
 /// What the operator does after a recovery. `others` are the survivors that were not chosen.
-fn next_steps(others: &[Survivor]) -> Vec<String> {
+fn next_steps(config: &Checked, others: &[Survivor]) -> Vec<String> {
     let mut steps = Vec::new();
     if is_in_held_pod() {
         if !others.is_empty() {
+            let (node_id, region) = (config.identity.node_id, &config.identity.region);
             let ids = Vec::from_iter(others.iter().map(|other| other.node));
             steps.push(format!(
                 "The other survivors {ids:?} must not start again. Move them to the cluster file's `removed`, add \
-                 new ids, and roll that out with only this node in `hold`"
+                 new ids, and hold only this node: `pi cluster deploy -f cluster.toml -r {region} --hold {node_id}`"
             ));
         }
         steps.push(RELEASE_HOLD.to_owned());

@@ -13,7 +13,7 @@ use pi_types::backup_name::EXTENSION;
 use crate::backup::contents::{Contents, Input};
 use crate::backup::recover::{Mode, Survivor};
 use crate::backup::restore::{Members, Options};
-use crate::backup::{check_owner, key, recover, rehearsal, restore};
+use crate::backup::{advise_in_pod, check_owner, key, recover, rehearsal, restore};
 
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]
@@ -136,14 +136,15 @@ impl Restore {
     /// Returns the command's output. After a failure, the command can be repeated.
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let config = Checked::load(&self.config)?;
-        let input = self.input(&config)?;
+        let advise = |error| advise_in_pod(error, &config, &self.config);
+        let input = self.input(&config).map_err(advise)?;
         if self.rehearsal {
             return Ok(serde_json::to_string(&rehearsal::run(&config, &input)?)? + "\n");
         }
 
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
-        restore::restore(&config, &input, options)
+        restore::restore(&config, &input, options).map_err(advise)
     }
 
     /// Whether the backup comes from standard input.
@@ -195,6 +196,8 @@ impl Recover {
     /// Returns the command's output.
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let mode = if self.accept_loss { Mode::AcceptLoss } else { Mode::DryRun };
-        recover::recover(&Checked::load(&self.config)?, &self.survivors, mode)
+        let config = Checked::load(&self.config)?;
+        recover::recover(&config, &self.survivors, mode)
+            .map_err(|error| advise_in_pod(error, &config, &self.config))
     }
 }

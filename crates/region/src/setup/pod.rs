@@ -34,8 +34,10 @@ pub(crate) fn prepare(config_path: &Path) -> Result<String> {
          If its volume is lost: in the cluster file, replace {id} by a new id, and add {id} to `removed`.\n  \
          If the volumes of most nodes are lost: restore or recover the region \
          (/usr/share/doc/pi-secrets/operating/kubernetes-backups.md).\n  \
-         If it has never joined the region: run `pi-region generate FILE --format {id}`, and apply secrets.yaml",
-        dir.display()
+         If it has never joined the region: run `pi cluster deploy -f FILE --format {region}/{id}`, or \
+         `pi-region generate` with that option, and apply secrets.yaml",
+        dir.display(),
+        region = config.identity.region
     );
     config.format_data_dir(&config.new_marker())?;
     Ok(format!("node {id} is formatted\n"))

@@ -33,7 +33,7 @@ pub(super) fn mark_changing(file: &ClusterFile<'_>, region: &Region, seen: &Obse
 }
 
 /// Records that the region has the nodes of the file.
-pub(super) fn mark_matching(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
+pub(crate) fn mark_matching(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
     write(file, region, &Record { voters: region.voters(), planned: Vec::new() }, cx);
 }
 
@@ -55,6 +55,9 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
     let unlisted = record.unlisted(region).into_iter();
     let nodes: Vec<_> = unlisted.map(|node| format!("node {} at {}", node.id, node.client_address)).collect();
 
+    // If the voters are unknown, only the list `removed` shows that the region has had other nodes.
+    let has_unknown_past = record.voters.is_empty() && !region.removed.is_empty();
+
     let advice = if !nodes.is_empty() && region.kubernetes.is_none() {
         // On machines, the record names the nodes to start, and `deploy` gives the gateways their
         // addresses. The advice of `deploy`, `restart` and `restore` also covers an interrupted
@@ -70,12 +73,16 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
             nodes.join(", "),
             file.quoted_path()
         )
-    } else if !nodes.is_empty() || (record.voters.is_empty() && !region.removed.is_empty()) {
-        // The record cannot name the nodes with the data, for one of two reasons:
-        // - The region is in Kubernetes, so the record may be outdated, and the gateways get no
-        //   extra contacts.
-        // - The voters are unknown. Only the cluster file's list `removed` then shows that the
-        //   region has had other nodes.
+    } else if region.kubernetes.is_some() && (!nodes.is_empty() || has_unknown_past) {
+        // The chart's Jobs cannot update the record. The usual cause is an unfinished restore, and
+        // the removed nodes then have the data that the operator wants to give up.
+        return Some(format!(
+            "the nodes of region {name} that answer have no data, although the region has had other nodes. To \
+             start or finish a restore: `pi cluster restore -f cluster.toml -r {name} BACKUP` \
+             (/usr/share/doc/pi-secrets/operating/backups.md#restore-a-region)",
+            name = region.name
+        ));
+    } else if has_unknown_past {
         format!(
             "{} lists removed nodes, which may still have it. Only if their removal had finished, see \
              /usr/share/doc/pi-secrets/operating/backups.md. Otherwise put them back into `nodes` until the \

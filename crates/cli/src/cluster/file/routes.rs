@@ -104,16 +104,19 @@ fn fault(need: Need, gateway: &Gateway, listed: &ListRegionsResponse, region: &R
     let (host, name) = (&gateway.host, &region.name);
     // The region whose Helm release runs this gateway. A gateway on a machine has none.
     let own = gateway.region.as_ref()?;
-    let roll_out = format!("upgrade the release of {own} with the latest {own}/values.yaml ({GUIDE})");
+    let deploy = format!(
+        "run `pi cluster deploy -f cluster.toml -r {own}`, or upgrade that release with the latest \
+         {own}/values.yaml ({GUIDE})"
+    );
 
     match listed.regions.iter().find(|listed| listed.name == name.as_str()) {
         None => Some(format!(
             "gateway {host} does not know region {name}, so its clients would leave that region out. To fix \
-             that, {roll_out}"
+             that, {deploy}"
         )),
         Some(listed) if need == Need::Reaches && !listed.available => Some(format!(
             "gateway {host} does not reach the leader of region {name}. It must be able to connect to {}. Check \
-             those DNS records, their load balancers and source ranges. If the names have changed, {roll_out}",
+             those DNS records, their load balancers and source ranges. If the names have changed, {deploy}",
             gateway.contacts_of(region).join(", ")
         )),
         Some(_) => None,
