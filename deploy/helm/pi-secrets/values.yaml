@@ -11,8 +11,9 @@ imagePullSecrets: []
 generated: {}
 
 # Ids of nodes whose new pods start no server, for `pi-region restore` and `pi-region recover`.
-# While a node is held, no Job changes the region, and no scheduled backup starts. Unless a node that
-# stays still serves, the nodes in the cluster file's `removed` stop, even if they are all members.
+# `pi cluster restore` and `pi cluster deploy --hold` set it. While a node is held, no Job changes the
+# region, no scheduled backup starts, and no ready node is evicted. Unless a node that stays still
+# serves, the nodes in the cluster file's `removed` stop, even if they are all members.
 hold: []
 
 # Creates a cluster-wide ValidatingAdmissionPolicy, which refuses a secrets.yaml that would bring a
@@ -124,14 +125,16 @@ rollout:
 # docs/operating/kubernetes-backups.md.
 backup:
   enabled: false
-  # If you change it, also change the alert PiBackupJobOld.
+  # If you change it, also change `prometheusRules.backupJobMaxAgeHours`.
   schedule: "0 */6 * * *"
   # A run that takes longer, with its retries, is stopped and fails.
   timeoutSeconds: 3600
   # The container that stores the one file in /backup. It can write to /tmp, which is its HOME.
   upload:
-    # Both are required. The command replaces the image's entry point.
+    # Required, such as docker.io/rclone/rclone:1.73.
     image: ""
+    # Replaces the image's entry point. If it is empty, rclone uploads to the S3 bucket in the variable
+    # BUCKET, which must come from `env` or `envFrom`.
     command: []
     env: []
     envFrom: []
@@ -158,7 +161,17 @@ podMonitor:
   # Those that the podMonitorSelector of your Prometheus requires.
   labels: {}
 
+# Pi's alerts, as the PrometheusRules pi-alerts and pi-alerts-central. Each Prometheus needs them
+# once, however many regions it scrapes.
+prometheusRules:
+  enabled: false
+  # Those that the ruleSelector of your Prometheus requires.
+  labels: {}
+  # The limit of the alert PiBackupJobOld: twice the interval of `backup.schedule`, plus an hour.
+  backupJobMaxAgeHours: 13
+
 networkPolicy:
   enabled: true
-  # TCP ports that nodes may connect to anywhere: for issuers, an API server, a proxy or a KMS.
+  # TCP ports that nodes may connect to anywhere: for issuers, an API server, a proxy or a KMS. A KMS
+  # sidecar may also need 80 (EKS Pod Identity, Azure's managed identity) or 8200 (Vault).
   egressPorts: [443, 6443]

@@ -121,7 +121,7 @@ A Job of `pi cluster rollout` with its permissions. Takes `root`, `name`, `optio
 `jobSpec`, and the annotations `ofJob` and `ofAccess`.
 
 A Job cannot be changed, and runs once, so its name changes with the values and the revision.
-`helm template` always has the revision 1. Each Job first deletes those of earlier revisions.
+`helm template` always has the revision 1. Each Job deletes those of earlier revisions.
 */}}
 {{- define "pi.job" -}}
 {{- $root := .root }}
@@ -184,6 +184,7 @@ spec:
             - {name: CHART_JOB, value: {{ .name }}-{{ $hash }}}
             - {name: CHART_FORMAT_UNTIL, value: {{ toJson $values.generated.formatUntil | quote }}}
             - {name: CHART_HOLD, value: {{ join "," $values.hold | quote }}}
+            - {name: CHART_IMAGE, value: {{ $values.image | quote }}}
             - {name: CHART_SEAL_SECRET, value: {{ $values.generated.sealSecret | default "" | quote }}}
             - {name: CHART_SEAL_STAGES, value: {{ toJson $values.generated.sealStages | quote }}}
             - {name: CHART_STORAGE, value: {{ include "pi.storage" $root | quote }}}

@@ -69,7 +69,22 @@ spec:
                 - {name: pi-backup, mountPath: /backup, readOnly: true}
           containers:
             - name: upload
+              {{- if $upload.command }}
               command: {{ toJson $upload.command }}
+              {{- else }}
+              {{- /*
+              This default is not in values.yaml, because `--reuse-values` would keep an outdated one.
+              `sync` instead of `copy` would try to delete all earlier backups.
+              `--s3-upload-cutoff=0` uploads in parts, which needs an id from the store, so the upload
+              fails if a proxy's web page answers instead. The final `/` and the second line keep
+              rclone from reading the bucket. The third keeps it from expecting an MD5 checksum, which
+              a bucket with a KMS key does not return. The Job repeats a failed attempt itself.
+              */}}
+              command: [rclone, copy, /backup, ":s3:$(BUCKET)/", --s3-upload-cutoff=0,
+                        --no-check-dest, --s3-no-check-bucket, --s3-no-head, --multi-thread-streams=0,
+                        --s3-use-multipart-etag=false, --ignore-checksum,
+                        --config=/dev/null, --retries=1, --low-level-retries=2, --verbose]
+              {{- end }}
               {{- include "pi.container" (list . (dict "image" $upload.image "env" $env "resources" $resources)) | nindent 14 }}
               {{- with $upload.envFrom }}
               envFrom:

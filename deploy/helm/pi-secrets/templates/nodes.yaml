@@ -117,7 +117,8 @@ spec:
             - {name: monitor, containerPort: 7103}
           # No liveness probe: a node that cannot continue exits by itself, and may take long to
           # open its disk. Readiness only drives the disruption budget: a node counts once it has
-          # been a member with a leader for half a minute, which gives it time to catch up.
+          # been a member with a leader for half a minute, which gives it time to catch up. It does
+          # not count while it lacks an encryption seed that another node has.
           readinessProbe:
             httpGet: {path: /readyz, port: monitor, scheme: HTTPS}
             timeoutSeconds: 3
@@ -158,7 +159,9 @@ spec:
           requests: {storage: {{ $node.storage | quote }}}
 {{- end }}
 ---
-# At most one node may be evicted. `maxUnavailable` would not count a node that has no pod.
+# At most one node may be evicted. `maxUnavailable` would not count a node that has no pod. A held
+# pod is ready without a server, and a pod whose node is in `hold` would come back without one. So no
+# node may be evicted while that value is set.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -167,7 +170,7 @@ metadata:
   labels:
     {{- include "pi.labels" . | nindent 4 }}
 spec:
-  minAvailable: {{ sub (len (.Values.generated.nodes | default dict)) 1 }}
+  minAvailable: {{ sub (len (.Values.generated.nodes | default dict)) (empty .Values.hold | ternary 1 0) }}
   selector:
     matchLabels:
       {{- include "pi.nodes" . | nindent 6 }}

@@ -1,11 +1,11 @@
 {{- /* What values.schema.json cannot check, or cannot explain. */}}
 {{- $generated := .Values.generated }}
 {{- if not $generated }}
-{{- fail "the generated values are missing. Run `pi-region generate cluster.toml`, and add `-f REGION/values.yaml`" }}
+{{- fail "the generated values are missing. Use `pi cluster deploy -f cluster.toml`, or run `pi-region generate cluster.toml` and add `-f REGION/values.yaml`" }}
 {{- end }}
 
 {{- if not .Values.image }}
-{{- fail "the value `image` is missing. Push the image pi-secrets to your registry (docs/install.md), and add `--set image=REGISTRY/pi-secrets:TAG`" }}
+{{- fail "the value `image` is missing. Push the image pi-secrets to your registry (docs/install.md), and add `image: REGISTRY/pi-secrets:TAG` to your values.yaml" }}
 {{- end }}
 
 {{- if ne .Release.Namespace $generated.namespace }}
@@ -19,10 +19,15 @@
 {{- end }}
 
 {{- if (.Values.backup).enabled }}
-{{- range $key := list "image" "command" }}
-{{- if not (get ($.Values.backup.upload | default dict) $key) }}
-{{- fail (printf "the value `backup.upload.%s` is missing. With `backup.enabled`, name the image and the command that store each backup. /usr/share/doc/pi-secrets/operating/kubernetes-backups.md has an example" $key) }}
+{{- $upload := .Values.backup.upload | default dict }}
+{{- $example := "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md has an example" }}
+{{- if not $upload.image }}
+{{- fail (print "the value `backup.upload.image` is missing. With `backup.enabled`, name the image that stores each backup, such as rclone's. " $example) }}
 {{- end }}
+{{- $mayHaveBucket := $upload.envFrom }}
+{{- range $upload.env }}{{ $mayHaveBucket = or $mayHaveBucket (eq .name "BUCKET") }}{{ end }}
+{{- if not (or $upload.command $mayHaveBucket) }}
+{{- fail (print "the default of `backup.upload.command` needs the variable BUCKET. Pass it in `backup.upload.envFrom` or `backup.upload.env`, or set a command of your own. " $example) }}
 {{- end }}
 {{- end }}
 
@@ -30,7 +35,7 @@
 Outdated values must not take a seal key back. In a rollback, the Job pi-check does this. A restore,
 which holds a node, gives up the old nodes' data, so it does not need their keys.
 */}}
-{{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values. If the release was installed with the wrong keys, uninstall it first. For that, or if there is no later copy, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md. A restore or a recovery has other steps, with the chart's value `hold`: /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region" }}
+{{- $latest := printf "First check that this is the right Kubernetes context. Get the latest cluster file and `keys`, and run `pi cluster deploy -f cluster.toml`. If there is no later copy, or the release was installed with the wrong keys, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md. To restore a backup: `pi cluster restore -f cluster.toml -r %s BACKUP`, which works with the chart's value `hold`: /usr/share/doc/pi-secrets/operating/backups.md#restore-a-region" $generated.region }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $annotations := .metadata.annotations | default dict }}
 {{- $secret := get $annotations "secrets.pi/seal-secret" }}

@@ -1,0 +1,23 @@
+{{- /*
+Pi's alerts for the Prometheus Operator. A chart can read only its own files, so `alerts` has copies
+of those in deploy/prometheus.
+
+Compatibility with 0.13.0: with `--reuse-values`, a release of its chart lacks the defaults below
+`prometheusRules`. So this file repeats them.
+*/}}
+{{- if (.Values.prometheusRules).enabled }}
+{{- $values := .Values.prometheusRules }}
+{{- $limit := printf "> %d * 3600" ($values.backupJobMaxAgeHours | default 13 | int64) }}
+{{- range $name := list "alerts" "alerts-central" }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: pi-{{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- merge (dict) ($values.labels | default dict) (include "pi.labels" $ | fromYaml) | toYaml | nindent 4 }}
+spec:
+  {{- $.Files.Get (printf "alerts/%s.yml" $name) | replace "> 13 * 3600" $limit | trim | nindent 2 }}
+{{- end }}
+{{- end }}
