@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_auth::jwt::Audience;
 use pi_net::{Mismatch, Refused};
 use pi_proto::problem::Kind;
 use pi_proto::reason;
-use pi_proto::status::{Details, decode};
+use pi_proto::status::{Details, decode, reason_of};
 use pi_runtime::causes;
-use tokio::time::{sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -26,10 +26,14 @@ use crate::{Client, Credential, Unavailable};
 const RESENDS_MAX: u32 = 3;
 /// How long a caller with a fallback region waits for a connection to the next gateway.
 const NEXT_GATEWAY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The least time that a change's last retry gets in a region that is down. It covers a late timer.
+/// The least time that the last retry of a refused change gets. It covers a late timer.
 const LAST_RETRY_MIN: Duration = Duration::from_millis(100);
-/// The most such time. A gateway's first report is slow, because it still looks for a node.
-const LAST_RETRY_MAX: Duration = Duration::from_secs(1);
+/// The most such time. A refusal can take seconds, because the gateway first looks for a leader.
+const LAST_RETRY_MAX: Duration = Duration::from_millis(300);
+/// Replaces [`LAST_RETRY_MAX`] in a region that is down, where a retry rarely succeeds.
+const LAST_RETRY_MAX_IF_DOWN: Duration = Duration::from_secs(1);
+/// A gateway stops waiting for a node up to this much before the call's deadline.
+const GATEWAY_DEADLINE_LEAD: Duration = Duration::from_millis(100);
 
 /// An attempt that was neither answered nor refused, and may be retried.
 #[derive(Default)]
@@ -138,9 +142,12 @@ impl Attempts {
     pub(crate) async fn pause(&mut self, client: &Client, delay: Duration, deadline: Instant) -> bool {
         let gives_up = self.is_reported_down && !client.waits_for_regions;
         let retry_at = Instant::now() + if gives_up { NEXT_GATEWAY_TIMEOUT } else { delay };
-        if !self.tried.is_empty() && Instant::now() < deadline {
+        // The gateway that reports a region as down may be the only one that is cut off from it.
+        let time_for_move = self.time_for_retry().min(2 * self.round_took);
+        let moves_until = if self.is_reported_down { deadline } else { deadline - time_for_move };
+        if !self.tried.is_empty() && Instant::now() < moves_until {
             let moving = client.inner.gateways.move_on(&self.tried);
-            if timeout_at(retry_at.min(deadline).into(), moving).await == Ok(true) {
+            if timeout_at(retry_at.min(moves_until), moving).await == Ok(true) {
                 return true;
             }
         }
@@ -148,20 +155,21 @@ impl Attempts {
             return false;
         }
 
-        sleep_until(retry_at.into()).await;
+        sleep_until(retry_at).await;
         self.tried.clear();
         self.round_took = Duration::ZERO;
         true
     }
 
-    /// The time that must be left for asking the gateways again. In a region that is down, a retry
-    /// that the deadline cuts off would only turn "nothing changed" into an unknown outcome.
+    /// The time that must be left for asking the gateways again. After a refusal of a change, a
+    /// retry that the deadline cuts off would only turn "nothing changed" into an unknown outcome.
     fn time_for_retry(&self) -> Duration {
-        if self.operation.mutates() && self.is_reported_down && !self.may_have_happened {
-            (2 * self.round_took).clamp(LAST_RETRY_MIN, LAST_RETRY_MAX)
-        } else {
-            Duration::ZERO
+        let was_refused = self.is_reported_down || self.reported.reason.is_some();
+        if !self.operation.mutates() || !was_refused || self.may_have_happened {
+            return Duration::ZERO;
         }
+        let max = if self.is_reported_down { LAST_RETRY_MAX_IF_DOWN } else { LAST_RETRY_MAX };
+        (2 * self.round_took).clamp(LAST_RETRY_MIN, max)
     }
 
     /// Whether no retry can help, because the handshake is refused with every endpoint.
@@ -224,7 +232,7 @@ impl Client {
                     }
                     Err(status) => status,
                 },
-                () = sleep_until(deadline.into()) => return Err(lost(attempts.cut_short())),
+                () = sleep_until(deadline) => return Err(lost(attempts.cut_short())),
                 () = self.inner.gateways.until_replaced(&connection) => {
                     return Err(lost(self.abandoned(&connection)));
                 }
@@ -241,7 +249,10 @@ impl Client {
             if mismatch.is_some() {
                 attempts.tls_refused.insert(connection.target.server);
             }
-            return Err(Failed::Undecided(Undecided { target, took: sent.elapsed(), ..failure }));
+            // Even a gateway's timeout shows that an earlier report of a down region is outdated.
+            let is_cut_short = is_gateways_timeout(&status, deadline) && !attempts.is_reported_down;
+            let took = sent.elapsed();
+            return Err(Failed::Undecided(Undecided { is_cut_short, target, took, ..failure }));
         }
     }
 
@@ -256,7 +267,7 @@ impl Client {
         attempts: &mut Attempts,
         deadline: Instant,
     ) -> Result<Arc<Connection>, Undecided> {
-        let mut unreached = match timeout_at(deadline.into(), self.inner.gateways.connect()).await {
+        let mut unreached = match timeout_at(deadline, self.inner.gateways.connect()).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(unreached)) => unreached,
             Err(_) => {
@@ -350,6 +361,14 @@ impl Client {
             mismatch,
         })
     }
+}
+
+/// Whether the gateway has answered because the call's deadline is near. If it knows no leader, it
+/// then reports NO_LEADER, even for a region whose nodes are empty.
+fn is_gateways_timeout(status: &Status, deadline: Instant) -> bool {
+    let is_timeout =
+        status.code() == Code::DeadlineExceeded || reason_of(status).as_deref() == Some(reason::NO_LEADER);
+    is_timeout && Instant::now() + GATEWAY_DEADLINE_LEAD >= deadline
 }
 
 /// Whether the connection had already been closed when the request was about to be sent.

@@ -1,9 +1,10 @@
 //! Receives a backup. It is never retried: a second attempt would be a backup of another moment.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_proto::admin::v1::admin_client::AdminClient;
 use pi_proto::admin::v1::{BackupRequest, BackupResponse};
+use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 use crate::attempt::{Attempts, Failed, Operation};

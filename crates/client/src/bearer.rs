@@ -1,12 +1,13 @@
 //! Gets a bearer token from an OIDC issuer for each attempt, and gives tokens to programs that make
 //! their own gRPC calls.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_auth::jwt::Audience;
 use pi_auth::{NoToken, Token, TokenSource};
 use pi_proto::status::Details;
 use pi_runtime::time::now_ms;
+use tokio::time::{Instant, timeout_at};
 
 use crate::attempt::{Attempts, Operation, Undecided};
 use crate::{CallOptions, Client, Credential, Error, Unavailable, origin};
@@ -46,11 +47,10 @@ impl Client {
     ) -> Result<Self, NoToken> {
         let Some((source, audience)) = self.token_source().zip(audience) else { return Ok(self.clone()) };
 
-        let issued = source.token_before(audience, deadline);
-        let token =
-            tokio::time::timeout_at((deadline + SOURCE_GRACE).into(), issued).await.map_err(|_| {
-                NoToken::Unavailable("the OIDC issuer did not return a token before the deadline".to_owned())
-            })??;
+        let issued = source.token_before(audience, deadline.into_std());
+        let token = timeout_at(deadline + SOURCE_GRACE, issued).await.map_err(|_| {
+            NoToken::Unavailable("the OIDC issuer did not return a token before the deadline".to_owned())
+        })??;
         Ok(self.with_credential(Credential::Token(token)))
     }
 

@@ -3,7 +3,7 @@
 //! A mutation carries a request id by which the region recognizes a retry, so it is as safe to
 //! retry as a read.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_auth::jwt::Audience;
 use pi_proto::metadata;
@@ -12,6 +12,7 @@ use pi_runtime::backoff::Backoff;
 use pi_types::RequestId;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use prost::Message;
+use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;

@@ -31,6 +31,8 @@ pub enum Act {
     Refuse(Code, &'static str),
     /// Answers with this status.
     Fail(Status),
+    /// Answers with this status after this time.
+    FailAfter(Duration, Status),
     /// Fails without our `ErrorInfo`, like a proxy.
     Foreign(Code),
     /// Applies the request, then cuts the connection instead of answering.
@@ -228,6 +230,10 @@ impl Fake {
                 return Err(status(code, reason, "refused by the fake", &[]).build());
             }
             Some(Act::Fail(status)) => return Err(status),
+            Some(Act::FailAfter(delay, status)) => {
+                tokio::time::sleep(delay).await;
+                return Err(status);
+            }
             Some(Act::Foreign(code)) => return Err(Status::new(code, "not ours")),
             Some(Act::ApplyThenCut) => {
                 apply();

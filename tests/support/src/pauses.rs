@@ -12,9 +12,6 @@ thread_local! {
 /// Makes tokio's clock follow real time, except while the test's thread does not run. A pause of
 /// the machine then cannot use up a short timeout. The runtime must have a single thread.
 /// Further calls on the same runtime do nothing.
-///
-/// The deadlines of `pi_client` use the system's clock, so they still count pauses. Each of its
-/// retry delays grows by all pauses so far, so this does not suit a call with many retries.
 pub fn ignore_pauses() {
     const STEP_MAX: Duration = Duration::from_millis(10);
 

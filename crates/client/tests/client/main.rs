@@ -2,6 +2,7 @@
 
 mod calls;
 mod clocks;
+mod deadlines;
 mod files;
 mod gateways;
 mod literals;
