@@ -35,8 +35,19 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
 
     while let Some(node) = search.next_node().await {
         call.update_timeout();
+        let begun = Instant::now();
         let outcome = attempt(call, &node).await;
         call.progress.end_attempt();
+
+        // A retry that the deadline cuts off would turn a refused change into an unknown outcome.
+        // After a broken attempt, the outcome is already unknown, and every retry can only help.
+        match &outcome {
+            Ok(Attempt::NotProposed { .. }) if !call.only_reads() && failures.broken.is_none() => {
+                search.reserve_time(begun.elapsed());
+            }
+            Err(SendError::Broken(_)) => search.reserve_no_time(),
+            _ => {}
+        }
 
         match failures.decide(call, &node, outcome) {
             Next::Answer(answer) => return answer,
@@ -83,6 +94,7 @@ impl Failures {
 
         match outcome {
             Ok(Attempt::Answered(answer)) => Next::Answer(answer),
+            Ok(Attempt::Late) if self.is_answered_read(call) && !self.is_redirect => Next::GiveUp,
             Ok(Attempt::Late) => unanswered(Code::DeadlineExceeded, "timed out waiting for a response"),
             Ok(Attempt::MembersAbsent(answer)) => match &self.broken {
                 Some(cause) => unanswered(Code::Unavailable, cause),
@@ -115,11 +127,16 @@ impl Failures {
         }
     }
 
+    /// Whether the call is a read that a node has refused, which explains more than a lost attempt.
+    fn is_answered_read(&self, call: &Call<'_>) -> bool {
+        call.only_reads() && self.not_proposed.is_some()
+    }
+
     /// The error for the client when the gateway stops retrying.
     fn answer(self, call: &Call<'_>) -> Response<Body> {
-        // For a read, a node's answer explains more than a lost attempt.
-        let is_answered_read = call.only_reads() && self.not_proposed.is_some();
-        if !is_answered_read && let Some(cause) = self.broken {
+        if !self.is_answered_read(call)
+            && let Some(cause) = self.broken
+        {
             return call.unanswered(Code::Unavailable, &cause);
         }
         let region = call.region;

@@ -49,7 +49,7 @@ pub(super) enum Attempt {
     /// retried: another node would try to reach the same members, which takes seconds if a firewall
     /// drops the packets.
     MembersAbsent(Response<Body>),
-    /// The deadline passed.
+    /// The deadline passed, and the node may have the request.
     Late,
 }
 
@@ -70,7 +70,8 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Sen
             Ok(cause) if call.progress.is_at_node() => Err(SendError::Broken(cause)),
             // A request that still waits for a connection has changed nothing.
             Ok(cause) => Err(SendError::NotSent(cause)),
-            Err(_) => Ok(Attempt::Late),
+            Err(_) if call.progress.is_at_node() => Ok(Attempt::Late),
+            Err(_) => Err(SendError::NotSent(format!("{}: no connection before the deadline", node.address))),
         },
     }
 }

@@ -12,11 +12,20 @@ use tokio::time::{Instant, timeout_at};
 use crate::node::Node;
 use crate::region::Region;
 
+/// The least time that the retry of a refused change gets. It covers a busy machine.
+const RESERVE_MIN: Duration = Duration::from_millis(150);
+/// The most such time, so that one slow refusal does not prevent all retries.
+const RESERVE_MAX: Duration = Duration::from_secs(1);
+
 pub(super) struct Search<'a> {
     region: &'a Region,
     deadline: Instant,
     retry_for: Duration,
     ends_at: Option<Instant>,
+    /// No retry begins with less time left before the deadline.
+    reserve: Duration,
+    /// [`RESERVE_MIN`], or less for a short deadline, which must still allow following a redirect.
+    reserve_min: Duration,
     /// The addresses that failed since the last pause.
     avoid: Vec<String>,
     must_pause: bool,
@@ -30,6 +39,8 @@ impl<'a> Search<'a> {
             deadline,
             retry_for,
             ends_at: None,
+            reserve: Duration::ZERO,
+            reserve_min: RESERVE_MIN.min((deadline - Instant::now()) / 2),
             avoid: Vec::new(),
             must_pause: false,
             delays: None,
@@ -53,6 +64,10 @@ impl<'a> Search<'a> {
             }
             // Boxed, because it is rare and would enlarge every request's future.
             Box::pin(self.pause_until(retry_at)).await;
+            // On a busy machine, a pause can end late.
+            if Instant::now() >= self.ends_at() {
+                break;
+            }
         }
         None
     }
@@ -73,9 +88,20 @@ impl<'a> Search<'a> {
         self.must_pause = leader == Some(node.id);
     }
 
+    /// Ends the search while twice the duration of a refusal is still left before the deadline.
+    pub(super) fn reserve_time(&mut self, refusal_took: Duration) {
+        self.reserve = (2 * refusal_took).clamp(self.reserve_min, RESERVE_MAX);
+    }
+
+    /// Lets retries begin until the deadline.
+    pub(super) fn reserve_no_time(&mut self) {
+        self.reserve = Duration::ZERO;
+    }
+
     /// When the search ends. `retry_for` counts from the first call, which follows a failure.
     /// Otherwise a first attempt at a leader that hangs would leave no time to find the new one.
     pub(super) fn ends_at(&mut self) -> Instant {
-        *self.ends_at.get_or_insert_with(|| self.deadline.min(Instant::now() + self.retry_for))
+        let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + self.retry_for);
+        ends_at.min(self.deadline - self.reserve)
     }
 }

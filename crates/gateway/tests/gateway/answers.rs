@@ -2,6 +2,7 @@
 //!
 //! The mock node uses h2 directly, so that a test controls when each frame is sent.
 
+mod deadlines;
 mod retries;
 mod stalled;
 
