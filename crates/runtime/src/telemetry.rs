@@ -111,7 +111,7 @@ pub fn init(service: &'static str, log: &Log) -> anyhow::Result<Level> {
     let (filter, level) = reload::Layer::new(log.filter()?);
     let filtered = Registry::default().with(filter);
     let output = Mutex::new(Output::new(std::io::stderr()));
-    let lines = fmt::layer().with_writer(output).with_ansi(std::io::stderr().is_terminal());
+    let lines = fmt::layer().with_writer(output).with_ansi(has_colours());
     let set = match log.format {
         Format::Text => filtered.with(lines).try_init(),
         Format::Json => filtered.with(lines.json().flatten_event(true)).try_init(),
@@ -120,6 +120,12 @@ pub fn init(service: &'static str, log: &Log) -> anyhow::Result<Level> {
     install_panic_hook(service);
     tracing::info!(service, version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting");
     Ok(Level(level))
+}
+
+/// Whether the log goes to a terminal on which the user accepts colours.
+fn has_colours() -> bool {
+    let variable = |name| std::env::var_os(name).unwrap_or_default();
+    std::io::stderr().is_terminal() && variable("NO_COLOR").is_empty() && variable("TERM") != "dumb"
 }
 
 fn filter(found: Option<String>) -> anyhow::Result<EnvFilter> {
