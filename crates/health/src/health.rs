@@ -209,6 +209,11 @@ impl Health {
         self.nodes.get(&id).is_some_and(|node| node.is_reverted)
     }
 
+    /// Whether a member other than the inspecting node reports that it can decrypt all payloads.
+    pub fn another_node_decrypts(&self) -> bool {
+        self.nodes.iter().any(|(id, node)| *id != self.me && node.can.opens)
+    }
+
     /// The nodes that were heard and meet a condition.
     pub(crate) fn select(&self, holds: impl Fn(NodeId, &NodeHealth) -> bool) -> BTreeSet<NodeId> {
         self.nodes.iter().filter(|(id, node)| holds(**id, node)).map(|(id, _)| *id).collect()

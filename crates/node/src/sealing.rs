@@ -8,9 +8,11 @@
 
 mod check;
 pub(crate) mod counted;
+pub(crate) mod retries;
 pub mod wrapped;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -51,6 +53,7 @@ pub(crate) struct Sealing {
     leader_error: Mutex<Option<String>>,
     /// Why the KMS no longer unwraps a seed that is in the keyring. It is only reported, too.
     seed_refusal: Mutex<Option<String>>,
+    has_all_seeds: AtomicBool,
 }
 
 impl Sealing {
@@ -63,6 +66,7 @@ impl Sealing {
             open_error: Mutex::new(None),
             leader_error: Mutex::new(None),
             seed_refusal: Mutex::new(None),
+            has_all_seeds: AtomicBool::new(false),
         }
     }
 
@@ -84,6 +88,18 @@ impl Sealing {
 
     pub(crate) fn has_unopened_seeds(&self) -> bool {
         self.open_error.lock().is_some()
+    }
+
+    /// Whether the last complete attempt to unwrap the stored seeds found some, and left none out.
+    /// It stays true while the node unwraps the new seed of a rotation.
+    pub(crate) fn has_all_seeds(&self) -> bool {
+        self.has_all_seeds.load(Ordering::Relaxed)
+    }
+
+    /// Marks the end of an attempt to unwrap the stored seeds, whose result is published.
+    pub(crate) fn finish_unwrapping(&self) {
+        let has_all = !self.has_unopened_seeds() && self.keyring.borrow().active().is_some();
+        self.has_all_seeds.store(has_all, Ordering::Relaxed);
     }
 
     /// Seals with the active seed, and returns that seed's id too. After a start or a bootstrap it

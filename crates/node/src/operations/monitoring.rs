@@ -66,6 +66,19 @@ impl Monitoring {
         }
     }
 
+    /// A disruption budget must not count a member that lacks a seed, or evictions could restart
+    /// the last nodes that have it in memory. If no node has all seeds, the members stay ready:
+    /// otherwise no machine could be drained, and a trial restore would take the region for dead.
+    fn seeds(&self) -> Option<CheckResult> {
+        let is_unready = !self.node.local.sealing.has_all_seeds()
+            && !self.survey.lock().has_nothing_to_protect
+            && self.membership() == CheckResult::Passed;
+        is_unready.then_some(Unready(
+            "the node lacks an encryption seed that other nodes may have only in memory. Restart no other \
+             node, and see `pi cluster status` (/usr/share/doc/pi-secrets/operating/sealing.md)",
+        ))
+    }
+
     fn leadership(&self) -> CheckResult {
         let core = &self.node.core;
         match core.replica().leader() {
@@ -120,6 +133,7 @@ impl Monitored for Monitoring {
             ),
             Check::new("certificate files", node.certificate_failure.is_some().then_some(Warning(bad_files))),
             Check { name: "leader".to_owned(), result: self.leadership() },
+            Check::new("seeds", self.seeds()),
             // With a full disk or no KMS a node still lists and deletes, and the other nodes may
             // have the same problem. It therefore stays in service.
             Check::new("disk", (node.room != Room::Enough).then_some(Warning(disk_full))),

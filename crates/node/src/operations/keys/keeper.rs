@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::Keys;
 use crate::Failure;
 use crate::core::duty::{Duty, Next};
+use crate::sealing::retries::Retries;
 use crate::sealing::wrapped;
 
 /// The leader's interval while the region has no seed.
@@ -107,9 +108,10 @@ impl Changes {
 pub(crate) async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
     let mut changes = Changes::of(&node);
     let mut retired = BTreeMap::new();
+    let mut retries = Retries::new();
     let mut logged = None;
     loop {
-        let trouble = open(&node, &mut retired).await.err().map(|trouble| trouble.to_string());
+        let trouble = open(&node, &mut retired, &mut retries).await.err().map(|trouble| trouble.to_string());
         match &trouble {
             _ if trouble == logged => {}
             Some(trouble) => tracing::warn!(%trouble, "cannot decrypt some of the region's encryption seeds"),
@@ -122,13 +124,18 @@ pub(crate) async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
 
 /// Unwraps the stored seeds that the keyring lacks, the active one first. Until the active seed is
 /// unwrapped, the node encrypts nothing, because the state machine may refuse other seeds.
-async fn open(node: &Keys, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Error> {
+async fn open(
+    node: &Keys,
+    retired: &mut BTreeMap<SeedId, Instant>,
+    retries: &mut Retries,
+) -> Result<(), Error> {
     let mut stored = node.stored()?;
     stored.seeds.sort_by_key(|seed| Some(seed.id) != stored.active);
     let before = node.sealing.keyring();
     let mut keyring = Keyring::clone(&before);
 
     // Forget retired seeds once no running request can need them.
+    retired.retain(|id, _| stored.seeds.iter().all(|seed| seed.id != *id));
     let gone: Vec<_> =
         before.seed_ids().filter(|id| stored.seeds.iter().all(|seed| seed.id != *id)).collect();
     for id in gone {
@@ -145,10 +152,14 @@ async fn open(node: &Keys, retired: &mut BTreeMap<SeedId, Instant>) -> Result<()
         Some(active) => keyring.activate(active).expect("the keyring contains the seed"),
         None => keyring.deactivate(),
     };
-    let mut trouble = None;
-    for seed in &stored.seeds {
-        retired.remove(&seed.id);
-        if keyring.contains(seed.id) {
+    let missing = Vec::from_iter(stored.seeds.iter().filter(|seed| !before.contains(seed.id)));
+    let first_failure = |keyring: &Keyring, retries: &Retries| {
+        let mut still_missing = missing.iter().filter(|seed| !keyring.contains(seed.id));
+        still_missing.find_map(|seed| retries.failure(seed)).map(str::to_owned)
+    };
+    let should_retry = retries.should_retry(&missing, node.sealing.monitor()).await;
+    for seed in &missing {
+        if retries.failure(seed).is_some() && !should_retry {
             continue;
         }
         match unwrap(node, seed).await {
@@ -157,22 +168,22 @@ async fn open(node: &Keys, retired: &mut BTreeMap<SeedId, Instant>) -> Result<()
                 keyring.insert(opened);
                 activate(&mut keyring);
                 // Publish immediately, because unwrapping the remaining seeds may be slow.
-                node.sealing.publish(keyring.clone(), trouble.as_ref().map(ToString::to_string));
+                node.sealing.publish(keyring.clone(), first_failure(&keyring, retries));
             }
-            Err(error) => {
-                trouble.get_or_insert(error);
-            }
+            Err(error) => retries.record(seed, error.to_string()),
         }
     }
 
     // Publishing wakes the waiting requests, so skip it if nothing changed.
     activate(&mut keyring);
+    let trouble = first_failure(&keyring, retries);
     let now = node.sealing.keyring();
     let same = keyring.active() == now.active() && keyring.seed_ids().eq(now.seed_ids());
     if !same || trouble.is_some() || node.sealing.has_unopened_seeds() {
-        node.sealing.publish(keyring, trouble.as_ref().map(ToString::to_string));
+        node.sealing.publish(keyring, trouble.clone());
     }
-    trouble.map_or(Ok(()), Err)
+    node.sealing.finish_unwrapping();
+    trouble.map_or(Ok(()), |cause| Err(Error::Paused(cause)))
 }
 
 /// Creates the first seed, and rewraps seeds.
@@ -232,11 +243,13 @@ async fn wrap(node: &Keys, pause: &mut Option<Pause>) -> Result<(), Error> {
         if decode(seed)?.key_id == polled {
             continue;
         }
+        // The copy in memory works even if the old wrapping key is gone. `run` retries the others.
+        let Some(opened) = node.sealing.keyring().get(seed.id) else { continue };
         if let Some(pause) = pause.as_ref().filter(|pause| tokio::time::Instant::now() < pause.until) {
             return Err(Error::Paused(pause.cause.clone()));
         }
         // A failure for one seed must not block the others.
-        if let Err(error) = rewrap(node, seed).await {
+        if let Err(error) = rewrap(node, seed, &opened).await {
             trouble.get_or_insert(error);
         }
     }
@@ -255,7 +268,7 @@ async fn wrap(node: &Keys, pause: &mut Option<Pause>) -> Result<(), Error> {
 ///
 /// Polls the KMS first, because a cached key id may name a key that is about to be removed. Fails
 /// if the KMS wraps with a different key than it reports, which would cause endless rewrapping.
-async fn rewrap(node: &Keys, seed: &Seed) -> Result<(), Error> {
+async fn rewrap(node: &Keys, seed: &Seed, opened: &pi_seal::Seed) -> Result<(), Error> {
     let wrapped = decode(seed)?;
     let monitor = node.sealing.monitor();
     let current_key = monitor.poll().await?.key_id;
@@ -263,12 +276,7 @@ async fn rewrap(node: &Keys, seed: &Seed) -> Result<(), Error> {
         return Ok(());
     }
 
-    let opened = match node.sealing.keyring().get(seed.id) {
-        // The copy in memory works even if the old wrapping key is gone.
-        Some(opened) => opened,
-        None => Arc::new(kms::unwrap_seed(monitor.kms(), &wrapped).await?),
-    };
-    let rewrapped = kms::wrap_seed(monitor.kms(), &opened, wrapped.created_ms).await?;
+    let rewrapped = kms::wrap_seed(monitor.kms(), opened, wrapped.created_ms).await?;
     if rewrapped.key_id != current_key {
         return Err(Error::KeysDiffer { status: current_key, encrypt: rewrapped.key_id });
     }

@@ -24,6 +24,8 @@ const POLL_EVERY_WHEN_REMOVED: Duration = Duration::from_secs(60);
 pub(crate) struct Survey {
     /// Whether this node was removed from its region. It has no alarms then.
     pub removed: bool,
+    /// Whether this node was a member, and no other member could decrypt all payloads.
+    pub has_nothing_to_protect: bool,
     alarms: Vec<Alarm>,
 }
 
@@ -48,7 +50,9 @@ pub(crate) async fn run(monitoring: Arc<Monitoring>) -> anyhow::Result<()> {
         } else {
             (alarms(&seen, monitoring.node.core.region().as_str()), POLL_EVERY)
         };
-        *monitoring.survey.lock() = Survey { removed, alarms };
+        let has_nothing_to_protect =
+            seen.members.nodes.contains_key(&seen.me) && !seen.health().another_node_decrypts();
+        *monitoring.survey.lock() = Survey { removed, has_nothing_to_protect, alarms };
         sleep(pause).await;
     }
 }
