@@ -168,7 +168,8 @@ fn check_region(seen: &Inspection, health: &Health, region: Region<'_>) -> Vec<A
         && let Some(full) = full_disks(&seen.members.voter_sets, &free, seen.limits.room, None)
     {
         let why = format!("{} of {} nodes are out of disk space", full.nodes.len(), full.voters);
-        let remedy = "free up disk space on the full nodes; writes then resume automatically \
+        let remedy = "enlarge the full nodes' disks, or delete files outside their data directories; writes \
+             then resume automatically \
              (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)";
         raise(Name::DiskFull, format!("creates and updates are refused: {why}"), remedy);
     }
@@ -328,11 +329,15 @@ fn check_disk(free: u64, room: Levels, id: NodeId, region: Region<'_>) -> Option
     } else {
         return None;
     };
-    let remedy = format!(
-        "free up disk space, or replace the node: {} \
-         (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)",
-        region.replace(id)
-    );
+    // In a pod, no shell can delete files, and a replacement would get a volume of the same size.
+    let repair = match region.setup {
+        Setup::Chart => format!("enlarge the node's claim data-pi-node-{id}-0"),
+        Setup::SingleCommands | Setup::ClusterFile => format!(
+            "enlarge the disk, delete files outside the data directory, or replace the node: {}",
+            region.replace(id)
+        ),
+    };
+    let remedy = format!("{repair} (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)");
     Some(alarm(name, id, text, remedy))
 }
 
