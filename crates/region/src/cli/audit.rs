@@ -1,6 +1,8 @@
 //! `pi-region audit`: commands for the audit trail. They never modify a node's data, because its
 //! disk may be evidence.
 
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -15,6 +17,14 @@ use pi_types::{Namespace, SecretName, TenantId};
 /// What can be done with a trail.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
+    /// Prints the node's audit records, oldest first, as one line of JSON each.
+    ///
+    /// It does not check the records. `pi-region audit verify` does that.
+    Print {
+        /// The node's configuration file.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
     /// Checks that no audit record was changed, removed or inserted.
     ///
     /// If the check fails, prints the location of each gap and bad record, and exits with 1.
@@ -68,6 +78,8 @@ impl Command {
     /// Returns the command's output.
     pub(super) fn run(&self) -> anyhow::Result<String> {
         match self {
+            // A trail can have gigabytes, so it is not collected in memory.
+            Self::Print { config } => print(&Checked::load(config)?).map(|()| String::new()),
             Self::Verify { config, dir, heads } => verify(config.as_deref(), dir.clone(), heads.as_deref()),
             Self::Heads { config } => {
                 Ok(own_heads(&Checked::load(config)?)?.iter().map(|anchor| anchor.line() + "\n").collect())
@@ -96,6 +108,35 @@ impl Command {
             }
         }
     }
+}
+
+fn print(config: &Checked) -> anyhow::Result<()> {
+    let dir = config.plain.audit.dir(&config.plain.data_dir);
+    let segments = pi_audit::files::segments(&dir)
+        .with_context(|| format!("cannot read the audit trail in {}", dir.display()))?;
+    anyhow::ensure!(!segments.is_empty(), "{} contains no audit trail", dir.display());
+
+    let mut out = BufWriter::new(io::stdout().lock());
+    for segment in segments {
+        match copy_records(&segment.path, &mut out) {
+            // Retention has just deleted the file.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            // The reader, such as `head`, does not want the rest.
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
+            copied => copied.with_context(|| format!("cannot print {}", segment.path.display()))?,
+        }
+    }
+    Ok(())
+}
+
+/// Leaves out an incomplete last line, which the node may still be writing.
+fn copy_records(segment: &Path, out: &mut impl Write) -> io::Result<()> {
+    let (mut file, mut line) = (BufReader::new(File::open(segment)?), Vec::new());
+    while file.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+        out.write_all(&line)?;
+        line.clear();
+    }
+    out.flush()
 }
 
 fn verify(config: Option<&Path>, dir: Option<PathBuf>, heads: Option<&Path>) -> anyhow::Result<String> {
