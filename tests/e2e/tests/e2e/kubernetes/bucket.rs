@@ -81,11 +81,12 @@ impl Operator {
         command
     }
 
-    /// The command in the guide's values, as Kubernetes would start it.
+    /// The chart's default command, as Kubernetes would start it.
     fn upload(&self) -> Command {
-        let values: Value = serde_saphyr::from_str(&guide_block(SCHEDULE, "yaml", 0)).unwrap();
-        let words = values["backup"]["upload"]["command"].as_array().unwrap().iter();
-        let mut words = words.map(|word| match word.as_str().unwrap() {
+        let template = read("deploy/helm/pi-secrets/templates/backup.yaml");
+        let list = &template[template.find("[rclone,").unwrap()..];
+        let words: Vec<String> = serde_saphyr::from_str(&list[..=list.find(']').unwrap()]).unwrap();
+        let mut words = words.iter().map(|word| match word.as_str() {
             "/backup" => "backup".to_owned(),
             word => word.replace("$(BUCKET)", &self.destination),
         });
@@ -141,6 +142,19 @@ async fn an_upload_gives_up_soon_if_the_store_is_down() {
     let ran = execute(&mut operator.upload());
     assert_ne!(ran.code, Exit::Success);
     assert_has(&ran.err, &["maximum number of attempts, 2,", "connection refused"]);
+}
+
+#[tokio::test]
+async fn a_fetch_gives_up_soon_if_the_store_is_down() {
+    let Some(mut operator) = Operator::new().await else { return };
+    operator.store.stop();
+
+    // By default, rclone retries for minutes, and prints nothing meanwhile.
+    for step in [0, 1] {
+        let ran = operator.shell(&guide_block(FETCH, "sh skip", step));
+        assert_ne!(ran.code, Exit::Success);
+        assert_has(&ran.err, &["maximum number of attempts, 2,", "connection refused"]);
+    }
 }
 
 #[tokio::test]
