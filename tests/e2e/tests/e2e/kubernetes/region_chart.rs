@@ -1,6 +1,7 @@
 //! The Helm chart `pi-secrets` against a real API server, and the commands of its pods.
 //! `cargo xtask chart` runs it on a cluster with a kubelet.
 
+mod alerts;
 mod backup;
 mod hook;
 mod outdated;
@@ -155,6 +156,41 @@ async fn the_regions_chart_is_restricted_and_no_key_passes_through_helm() {
 
     release.kube.helm(&["uninstall", "pi", "-n", &release.namespace]).await.unwrap().succeeded();
     assert_eq!(release.get("api/v1", "secrets").await["items"], secrets);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_node_may_be_evicted_while_one_is_held() {
+    let Some(release) = Release::new().await else { return };
+    for (hold, available) in [("--set-json=hold=[]", 2), ("--set-json=hold=[10]", 3)] {
+        release.helm("upgrade", &["--install", "--no-hooks", hold]).await.succeeded();
+        let budget = release.get("apis/policy/v1", "poddisruptionbudgets/pi-nodes").await;
+        assert_eq!(budget["spec"]["minAvailable"], available, "{hold}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_under_flux_the_hook_lacks_the_annotation_that_prints_its_refusal() {
+    const ANNOTATION: &str = "helm.sh/hook-output-log-policy";
+    let Some(release) = Release::new().await else { return };
+    assert!(release.helm("template", &[]).await.succeeded().contains(ANNOTATION));
+    let with_api = release.helm("template", &["--api-versions=helm.toolkit.fluxcd.io/v2"]).await.succeeded();
+    assert!(!with_api.contains(ANNOTATION));
+
+    // Flux appends the commit to the version of a chart from Git.
+    let package = ["package", &chart(), "--version=1.0.0+0123abc", "--destination", &release.path("")];
+    release.kube.helm(&package).await.unwrap().succeeded();
+    let (archive, values) =
+        (release.path("pi-secrets-1.0.0+0123abc.tgz"), release.path("us-central1/values.yaml"));
+    let render =
+        ["template", &archive, "-n", &release.namespace, "-f", &values, "--set=image=localhost/pi:1"];
+    let from_git = release.kube.helm(&render).await.unwrap().succeeded();
+    assert!(from_git.contains("pi-check-") && !from_git.contains(ANNOTATION));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_the_chart_accepts_the_generated_values_of_a_later_release() {
+    let Some(release) = Release::new().await else { return };
+    release.helm("template", &["--set=generated.laterKey=true"]).await.succeeded();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -108,24 +108,29 @@ async fn backups_are_off_by_default_with_a_warning_and_pause_while_a_node_is_hel
 
 /// With `--reuse-values`, a release of an earlier chart lacks the defaults. `null` removes them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_need_only_an_image_and_a_command_even_without_the_charts_defaults() {
+async fn backups_need_only_an_image_and_a_bucket_even_without_the_charts_defaults() {
     let Some(release) = Release::new().await else { return };
     let values = release.backup_values();
     let render = async |option: &str| {
         release.helm("template", &["--show-only=templates/backup.yaml", &values, option]).await
     };
 
-    let optional = "schedule timeoutSeconds upload.env upload.volumeMounts volumes serviceAccount podAnnotations \
-                    podLabels resources affinity priorityClassName nodeSelector tolerations";
+    let optional = "schedule timeoutSeconds upload.command upload.env upload.volumeMounts volumes serviceAccount \
+                    podAnnotations podLabels resources affinity priorityClassName nodeSelector tolerations";
     let removed = Vec::from_iter(optional.split(' ').map(|key| format!("backup.{key}=null"))).join(",");
     let usual = render("--set=backup.enabled=true").await.succeeded();
     assert_eq!(render(&format!("--set={removed}")).await.succeeded(), usual);
+    assert!(usual.contains("[rclone, copy, /backup, "), "{usual}");
+
+    let own = render("--set=backup.upload.envFrom=null,backup.upload.command={store}").await.succeeded();
+    assert!(own.contains(r#"command: ["store"]"#) && !own.contains("[rclone"), "{own}");
+    render("--set=backup.upload.envFrom=null,backup.upload.env[0].name=BUCKET").await.succeeded();
     assert!(!release.helm("template", &["--set=backup=null"]).await.succeeded().contains("pi-backup"));
 
     for (option, expected) in [
         ("--set=backup.upload=null", "`backup.upload.image` is missing"),
         ("--set=backup.upload.image=", "`backup.upload.image` is missing"),
-        ("--set=backup.upload.command=null", "`backup.upload.command` is missing"),
+        ("--set=backup.upload.envFrom=null", "needs the variable BUCKET"),
         ("--set=backup.image=localhost/other:1", "'image' not allowed"),
         ("--set=backup.timeoutSeconds=0", "/backup/timeoutSeconds"),
     ] {
@@ -149,13 +154,14 @@ async fn the_guide_shows_why_a_run_without_a_pod_has_failed() {
 
     let shell = async |commands: &str| {
         let (kubectl, namespace) = (ControlPlane::bin_dir().join("kubectl"), &release.namespace);
-        let definition = format!(r#"pi_kubectl() {{ {kubectl:?} {config} -n {namespace} "$@"; }}"#);
+        // This replaces the first two arguments, which are the guide's `-n pi`.
+        let definition = format!(r#"kubectl() {{ shift 2; {kubectl:?} {config} -n {namespace} "$@"; }}"#);
         let mut bash = Command::new("bash");
         bash.args(["-c", &format!("{definition}\n{commands}")]).env("HOME", release.dir.path());
         output_of(bash).await.unwrap()
     };
 
-    let quota = "pi_kubectl create quota compute --hard=limits.cpu=20";
+    let quota = "kubectl -n pi create quota compute --hard=limits.cpu=20";
     for (timeout, prepare, cause) in
         [(1, "true", "DeadlineExceeded"), (3600, quota, "must specify limits.cpu")]
     {
@@ -166,8 +172,8 @@ async fn the_guide_shows_why_a_run_without_a_pod_has_failed() {
             "rendered.yaml",
             release.helm("template", &options).await.succeeded(),
         );
-        let start = format!("pi_kubectl create job pi-backup-{timeout} --from=cronjob/pi-backup");
-        shell(&format!("{prepare} && pi_kubectl apply -f {chart} && {start}")).await.succeeded();
+        let start = format!("kubectl -n pi create job pi-backup-{timeout} --from=cronjob/pi-backup");
+        shell(&format!("{prepare} && kubectl -n pi apply -f {chart} && {start}")).await.succeeded();
 
         let shows_cause =
             || async { shell(&guide_block("sh skip", 4)).await.out.contains(cause).then_some(()) };

@@ -1,6 +1,9 @@
 //! The chart's hook, with the variables and permissions that the chart gives it. The API server
 //! and the region's servers are real. The test takes the place of the kubelet.
 
+mod job;
+mod refusals;
+
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::time::Duration;
@@ -15,32 +18,53 @@ use super::chart;
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const PODS: &str = "/api/v1/namespaces/pi/pods";
 
-/// A serving region of the nodes 1, 2 and 3, and its objects in Kubernetes.
+/// A region of the nodes 1, 2 and 3, and its objects in Kubernetes.
 struct Site {
     region: Releases,
     kube: ControlPlane,
+    /// The chart's value `image`.
+    image: &'static str,
 }
 
 impl Site {
+    /// A serving region.
     async fn new(sandbox: &Sandbox) -> Self {
+        let mut this = Self::without_servers(sandbox).await;
+        this.region.roll_out(US).await;
+        this.region.ok("pi cluster form -f cluster.toml --tenant acme").await;
+        this.mount_credential().await;
+        this
+    }
+
+    /// A region whose leader the Jobs cannot ask, because they have no credential.
+    async fn without_servers(sandbox: &Sandbox) -> Self {
         let kube = ControlPlane::start(&[]).await.unwrap();
         kube.create_namespace("pi", &[]).await.unwrap();
 
-        let mut region = Releases::in_sandbox(sandbox);
+        let region = Releases::in_sandbox(sandbox);
         let mut hosts = OpenOptions::new().append(true).open("/etc/hosts").unwrap();
         writeln!(hosts, "127.0.1.100 pi-gateway.pi.svc").unwrap();
         region.write_file(&[(US, &[1, 2, 3])]);
         region.ok("pi-region generate cluster.toml --new").await;
-        region.roll_out(US).await;
-        region.ok("pi cluster form -f cluster.toml --tenant acme").await;
-
         fs::create_dir(region.path("job")).unwrap();
-        fs::write(region.path("job/config"), &region.secrets(US)["pi-rollout"]["config"]).unwrap();
-        region.ok("chmod 0600 job/config").await;
 
-        let this = Self { region, kube };
+        let this = Self { region, kube, image: "localhost/pi:1" };
         this.apply("nodes.yaml", "").await;
         this
+    }
+
+    async fn mount_credential(&self) {
+        fs::write(self.region.path("job/config"), &self.region.secrets(US)["pi-rollout"]["config"]).unwrap();
+        self.region.ok("chmod 0600 job/config").await;
+    }
+
+    /// Creates the claim that a node's StatefulSet leaves behind.
+    async fn create_claim(&self, id: u64) {
+        let claim = json!({
+            "metadata": {"name": format!("data-pi-node-{id}-0"), "labels": {"secrets.pi/node": id.to_string()}},
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+        });
+        self.kube.post("/api/v1/namespaces/pi/persistentvolumeclaims", &claim).await.unwrap();
     }
 
     /// Writes the cluster file with these ids, and generates the values.
@@ -54,13 +78,19 @@ impl Site {
         self.kube.kubectl(&Vec::from_iter(line.split(' ').chain(["-n", "pi"]))).await.unwrap()
     }
 
-    /// Applies one of the chart's templates. `hold` is an id, or empty.
+    /// Applies one of the chart's templates. `hold` has ids with commas, or is empty.
     async fn apply(&self, template: &str, hold: &str) {
         let values = self.region.path("us-central1/values.yaml").display().to_string();
         let (template, hold) = (format!("-s=templates/{template}"), format!("--set-json=hold=[{hold}]"));
-        let render = ["template", "pi", &chart(), "-n=pi", "-f", &values, "--set=image=localhost/pi:1"];
+        let image = format!("--set=image={}", self.image);
+        let render = ["template", "pi", &chart(), "-n=pi", "-f", &values, &image];
         let rendered =
             self.kube.helm(&[&render[..], &[&template, &hold]].concat()).await.unwrap().succeeded();
+
+        // Helm deletes a hook before it creates another one of the same name.
+        if let Some(job) = rendered.split_whitespace().find(|word| word.starts_with("pi-check-")) {
+            self.kubectl(&format!("delete job {job} --ignore-not-found")).await.succeeded();
+        }
 
         let file = self.region.path("rendered.yaml");
         fs::write(&file, rendered).unwrap();
@@ -86,7 +116,6 @@ impl Site {
     async fn check(&self, hold: &str) -> CommandOutput {
         // The Job deletes only older objects, and Kubernetes records whole seconds.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        self.kubectl("delete jobs --all").await.succeeded();
         self.apply("hook.yaml", hold).await;
 
         let may_delete = if hold.is_empty() { "no\n" } else { "yes\n" };
@@ -96,22 +125,29 @@ impl Site {
         };
         eventually("only a held release may delete nodes", has_its_role).await.unwrap();
 
+        self.region.run(&format!("{} --check", self.command_of("pi-check").await)).await
+    }
+
+    /// Writes the files of the latest Job of this `app`, and returns its command without options.
+    async fn command_of(&self, app: &str) -> String {
         fs::create_dir_all(ACCOUNT).unwrap();
         fs::copy(self.kube.ca(), format!("{ACCOUNT}/ca.crt")).unwrap();
         fs::write(format!("{ACCOUNT}/namespace"), "pi").unwrap();
-        let token = self.kube.token("pi", "pi-check", &[], 3600).await.unwrap();
+        let token = self.kube.token("pi", app, &[], 3600).await.unwrap();
         fs::write(format!("{ACCOUNT}/token"), token).unwrap();
 
         let jobs = self.kube.get("/apis/batch/v1/namespaces/pi/jobs").await.unwrap().unwrap();
-        let pod = &jobs["items"][0]["spec"]["template"];
+        let jobs =
+            jobs["items"].as_array().unwrap().iter().filter(|it| it["metadata"]["labels"]["app"] == app);
+        let latest = jobs.max_by_key(|job| job["metadata"]["creationTimestamp"].as_str()).unwrap();
+        let pod = &latest["spec"]["template"];
         let file = pod["metadata"]["annotations"]["secrets.pi/config"].as_str().unwrap();
         fs::write(self.region.path("job/cluster.toml"), file).unwrap();
 
         let port = self.kube.url().rsplit(':').next().unwrap();
         let variables = variables_of(pod).replace("/etc/pi", "job");
         let in_cluster = format!("KUBERNETES_SERVICE_HOST=127.0.0.1 KUBERNETES_SERVICE_PORT={port}");
-        let command = "pi cluster rollout -f job/cluster.toml --check";
-        self.region.run(&format!("{variables} {in_cluster} {command}")).await
+        format!("{variables} {in_cluster} pi cluster rollout -f job/cluster.toml")
     }
 
     /// Asserts that the hook refuses the values with these words, and deletes no node.
@@ -127,11 +163,11 @@ impl Site {
         self.kubectl("get statefulsets,services -o jsonpath={.items[*].metadata.name}").await.succeeded()
     }
 
-    /// Runs `pi-region` with the variables and the configuration of a held node's pod.
-    async fn exec_in_held_pod(&self, id: u64, arguments: &str) -> String {
+    /// Runs `pi-region` with the variables and the configuration of a node's pod.
+    async fn exec_in_pod(&self, id: u64, arguments: &str) -> CommandOutput {
         let pod = self.kube.get(&format!("{PODS}/pi-node-{id}-0")).await.unwrap().unwrap();
         let config = self.region.config_of(US, id);
-        self.region.ok(&format!("{} pi-region {arguments} --config {config:?}", variables_of(&pod))).await
+        self.region.run(&format!("{} pi-region {arguments} --config {config:?}", variables_of(&pod))).await
     }
 }
 
@@ -165,11 +201,13 @@ async fn a_node_that_stays_protects_the_region(site: &Site) {
 
     // The leader answers, so this is no recovery, although the pod is not ready.
     site.start_pod(1, "False").await;
-    site.assert_refused("1", &["only 1 of 3 voters"]).await;
+    site.assert_refused("1", &["still works", "no Job would add the nodes [4, 5]"]).await;
 
     // The region is healthy, but seems down.
     site.start_pod(1, "True").await;
     site.region.ok("pi credential disable pi-rollout").await;
+    site.assert_refused("1", &["still works", "no Job would add the nodes [4, 5]"]).await;
+    site.generate(&[1], &[2, 3], "").await;
     site.assert_refused("1", &["nodes [2, 3]", "a node that stays still serves"]).await;
     site.assert_refused("", &["nodes [2, 3]", "with the chart's value `hold`"]).await;
 
@@ -198,13 +236,20 @@ async fn restore(site: &mut Site) {
     site.apply("nodes.yaml", "6").await;
     site.start_pod(6, "True").await;
     site.region.roll_out_and_hold(US, Some(6)).await;
-    assert_advises_the_chart(&site.exec_in_held_pod(6, "restore --alone - <us.pibackup").await);
+    assert_advises_the_chart(&site.exec_in_pod(6, "restore --alone - <us.pibackup").await.succeeded());
+
+    let repeated = site.exec_in_pod(6, "restore --alone - <us.pibackup").await.printed();
+    assert_advises_the_chart(&repeated);
+    assert_has(&repeated, &["To restore another backup", "give `nodes` unused ones"]);
 
     site.check("").await.succeeded();
     site.apply("nodes.yaml", "").await;
     site.region.roll_out(US).await;
     site.region.ok("pi cluster apply -f cluster.toml").await;
     site.start_pod(6, "True").await;
+
+    let printed = site.exec_in_pod(6, "recover").await.printed();
+    assert!(printed.contains("-r us-central1 --hold 6") && !printed.contains("fuser"), "{printed}");
 }
 
 /// Records in the StatefulSets that the seal key of `keys` has been replaced.
@@ -225,11 +270,7 @@ async fn an_earlier_held_file_is_refused(site: &Site) {
     site.assert_refused("1", &["nodes [1, 2, 3] are no members", "unused ids of 9 or more"]).await;
 
     // A restore onto node 9 was abandoned, so only its volume shows that the id is used.
-    let claim = json!({
-        "metadata": {"name": "data-pi-node-9-0", "labels": {"secrets.pi/node": "9"}},
-        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
-    });
-    site.kube.post("/api/v1/namespaces/pi/persistentvolumeclaims", &claim).await.unwrap();
+    site.create_claim(9).await;
     site.generate(&[9], &[6, 7, 8], "").await;
     site.assert_refused("9", &["nodes [9] are no members", "unused ids of 10 or more"]).await;
 
@@ -269,7 +310,7 @@ async fn recover(site: &mut Site) {
     assert_eq!(site.deployed().await, "pi-node-6 pi-node-6");
 
     site.region.stop_node(US, 6);
-    assert_advises_the_chart(&site.exec_in_held_pod(6, "recover --accept-loss").await);
+    assert_advises_the_chart(&site.exec_in_pod(6, "recover --accept-loss").await.succeeded());
     site.region.roll_out(US).await;
     site.region.await_password(US_GATEWAY, US, "first-password").await;
 }

@@ -1,0 +1,132 @@
+//! Mistakes that are likely in an outage, or that a commit can bring back.
+
+use std::fs;
+
+use pi_e2e::{assert_has, in_sandbox};
+
+use super::Site;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_earlier_file_starts_no_old_volume() {
+    in_sandbox(async |sandbox| {
+        // A restore has replaced the nodes 1 to 3, and then the Application was deleted.
+        let site = Site::without_servers(sandbox).await;
+        site.kubectl("delete statefulsets --all").await.succeeded();
+        for id in 1..=6 {
+            site.create_claim(id).await;
+        }
+
+        for hold in ["", "1"] {
+            site.assert_refused(hold, &["starts the nodes [1, 2, 3]", "later nodes [4, 5, 6]"]).await;
+        }
+        site.generate(&[4, 5, 6], &[1, 2, 3], "").await;
+        site.check("").await.succeeded();
+
+        // A failed upgrade has left a volume.
+        site.create_claim(7).await;
+        site.assert_refused("", &["later nodes [7]", "Add their ids to `removed`"]).await;
+        site.generate(&[4, 5, 6], &[1, 2, 3, 7], "").await;
+        site.check("").await.succeeded();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forgotten_hold_costs_no_voter() {
+    in_sandbox(async |sandbox| {
+        let site = Site::new(sandbox).await;
+        site.generate(&[1, 2, 4], &[3], "").await;
+        site.assert_refused("1", &["no Job would add the nodes [4]", "remove `hold`"]).await;
+
+        // A failed upgrade has already created the new node's StatefulSet.
+        site.apply("nodes.yaml", "").await;
+        site.assert_refused("1", &["no Job would add the nodes [4]"]).await;
+        assert_has(&site.check("").await.succeeded(), &["node/3 removed"]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forgotten_hold_hides_no_upgrade_and_a_refusal_spares_the_rollout() {
+    in_sandbox(async |sandbox| {
+        let mut site = Site::without_servers(sandbox).await;
+        site.start_pod(2, "True").await;
+        site.apply("rollout.yaml", "").await;
+        let jobs = async |site: &Site| {
+            site.kubectl("get jobs -o jsonpath={.items[*].metadata.labels.app}").await.succeeded()
+        };
+
+        for image in ["localhost/pi:2", "localhost/pi:3"] {
+            site.image = image;
+            site.assert_refused("1", &["no Job would restart the nodes with the image", image]).await;
+        }
+        assert_eq!(jobs(&site).await, "pi-check pi-rollout");
+
+        site.check("").await.succeeded();
+        assert_eq!(jobs(&site).await, "pi-check");
+    })
+    .await;
+}
+
+/// The nodes 1 to 3 serve, but their leader cannot be asked. The cluster file is for a restore.
+async fn prepare_restore(site: &Site) {
+    site.start_pod(3, "True").await;
+    site.generate(&[4, 5, 6], &[1, 2, 3], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_of_another_installation_stops_no_working_region() {
+    in_sandbox(async |sandbox| {
+        let site = Site::without_servers(sandbox).await;
+        site.region.ok("mv keys own-keys").await;
+        site.generate(&[1, 2, 3], &[], "--new").await;
+        prepare_restore(&site).await;
+        site.assert_refused("4", &["none of their seal keys", "check the Kubernetes context"]).await;
+
+        // With a KMS, only the cluster's name can show the difference.
+        site.kubectl("annotate statefulsets --all secrets.pi/seal-secret- secrets.pi/seal-stages-")
+            .await
+            .succeeded();
+        site.mount_credential().await;
+        site.region.ok("sed -i -E 's/^( *cluster.?[nN]ame:).*/\\1 production/' job/config").await;
+        site.assert_refused("4", &[r#"belong to the cluster "production", and the release to "pi""#]).await;
+
+        // A region that does not work may be replaced.
+        site.start_pod(3, "False").await;
+        site.check("4").await.succeeded();
+        assert_eq!(site.deployed().await, "");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_restore_stops_no_working_region() {
+    in_sandbox(async |sandbox| {
+        let site = Site::without_servers(sandbox).await;
+        prepare_restore(&site).await;
+        let record = site.region.path("keys/regions/us-central1/5.format-until");
+        fs::write(record, "2020-01-01T00:00:00Z\n").unwrap();
+        site.generate(&[4, 5, 6], &[1, 2, 3], "").await;
+        site.assert_refused("4", &["new node 5", "`pi cluster restore -f cluster.toml -r us-central1"]).await;
+
+        site.generate(&[4, 5, 6], &[1, 2, 3], "--format us-central1/5").await;
+        site.check("4").await.succeeded();
+        assert_eq!(site.deployed().await, "");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_used_id_stops_no_working_region_whose_leader_cannot_be_asked() {
+    in_sandbox(async |sandbox| {
+        let site = Site::without_servers(sandbox).await;
+        prepare_restore(&site).await;
+        site.create_claim(6).await;
+        site.assert_refused("4", &["nodes [6] are no members", "unused ids of 7 or more"]).await;
+
+        site.generate(&[7, 8, 9], &[1, 2, 3, 4, 5, 6], "").await;
+        site.check("7").await.succeeded();
+        assert_eq!(site.deployed().await, "");
+    })
+    .await;
+}
