@@ -61,8 +61,9 @@ async fn the_rollout_finishes_after_several_new_pods_were_held() {
         site.region.await_printed("cat job.log", "node/5 restarts").await;
         site.region.roll_out(US).await;
         site.run_updated_pod(5).await;
-        site.region.await_printed("cat job.log", "nodes 1, 2, 3, 4, 5").await;
-        site.region.await_printed("cat job.log", "region/us-central1 is rolled out").await;
+        for step in ["node/4 added", "node/5 added", "region/us-central1 is rolled out"] {
+            site.region.await_printed("cat job.log", step).await;
+        }
     })
     .await;
 }
