@@ -1,7 +1,7 @@
 //! Rules for the tests that run the guides outside CI: each block that they name exists.
 //!
 //! The references are read from the source of `tests/machines` and of `pi-chart`, so those write
-//! each page, heading and number as a literal or a constant.
+//! each page, heading, number and text as a literal or a constant.
 
 use pi_test_report::markdown::{self, Block, Section};
 
@@ -12,9 +12,8 @@ const MACHINES: &str = "tests/machines/";
 const MACHINES_PAGES: [&str; 3] = ["docs/operating", "docs/reference", "docs"];
 
 const CHART: &str = "tests/e2e/src/bin/pi-chart/";
-/// The functions of `pi-chart` that take a heading, perhaps a kind of block, and an index.
-const CHART_READERS: [&str; 5] =
-    ["block(", "commands(", "follow(", "follow_in_second_region(site, ", "follow_without_waiting(site, "];
+/// The functions of `pi-chart` that take a heading, and a text that the block contains.
+const CHART_READERS: [&str; 2] = ["block(", "follow("];
 
 #[test]
 fn the_blocks_that_the_suite_for_machines_runs_exist() {
@@ -41,14 +40,13 @@ fn the_blocks_that_the_suite_for_machines_runs_exist() {
 fn the_blocks_that_the_test_of_the_chart_runs_exist() {
     let chart = sources().into_iter().filter(|(path, _)| path.starts_with(CHART));
     let code: String = chart.map(|(_, text)| text).collect();
-    let included = code.split('"').filter_map(|text| text.strip_prefix("../../../../../"));
-    let pages = Vec::from_iter(included.filter(|path| path.starts_with("docs/")).map(read));
+    let pages = Vec::from_iter(code.split('"').filter(|text| text.starts_with("docs/")).map(read));
     let sections = Vec::from_iter(pages.iter().flat_map(|page| markdown::sections(page, 2)));
 
     let calls = chart_calls(&code);
     assert!(calls.len() > 30, "only {} references were found in {CHART}", calls.len());
 
-    let missing = calls.into_iter().filter(|call| chart_block(call, &code, &sections).is_none());
+    let missing = calls.into_iter().filter(|call| !has_chart_block(call, &code, &sections));
     report(&format!("the guides lack these blocks of {CHART}"), missing.map(str::to_owned).collect());
 }
 
@@ -146,26 +144,21 @@ fn shell_words(text: &str) -> Vec<&str> {
 fn chart_calls(code: &str) -> Vec<&str> {
     let calls = CHART_READERS.iter().flat_map(|reader| code.split(reader).skip(1));
     let arguments = calls.filter_map(|rest| rest.split(')').next());
-    arguments.filter(|arguments| !arguments.starts_with("heading, ") && !arguments.contains(": ")).collect()
+    arguments.filter(|arguments| !arguments.starts_with("heading, ") && !arguments.contains(": &")).collect()
 }
 
-/// The block that a call with these arguments reads, unless it is missing or empty.
-fn chart_block(arguments: &str, code: &str, sections: &[Section<'_>]) -> Option<String> {
-    let (heading, kind, index) = match Vec::from_iter(arguments.split(", "))[..] {
-        [heading, index] => (heading, "sh skip", index),
-        [heading, kind, index] => (heading, string_value(kind, code)?, index),
-        _ => return None,
-    };
+/// Whether the block exists that a call with these arguments reads.
+fn has_chart_block(arguments: &str, code: &str, sections: &[Section<'_>]) -> bool {
+    let values = Vec::from_iter(arguments.split(", ").map(|argument| string_value(argument, code)));
+    let [Some(heading), Some(text)] = values[..] else { return false };
 
-    let heading = string_value(heading, code)?;
-    let section = sections.iter().find(|section| section.heading == heading)?;
-    let block = markdown::texts_of(section.text, kind).into_iter().nth(index.parse().ok()?);
-    block.filter(|text| !text.trim().is_empty())
+    let below_heading = sections.iter().filter(|section| section.heading == heading);
+    below_heading.flat_map(|section| markdown::blocks(section.text)).any(|block| block.text.contains(text))
 }
 
 /// The value of a string literal, or of a constant in `code`.
 fn string_value<'a>(expression: &'a str, code: &'a str) -> Option<&'a str> {
-    let definition = format!("const {}: &str =", expression.trim_start_matches("guide::"));
+    let definition = format!("const {expression}: &str =");
     let literal = if expression.starts_with('"') { expression } else { code.split_once(&definition)?.1 };
     literal.split('"').nth(1)
 }

@@ -21,12 +21,14 @@ const CONTROLLER_PORT: u16 = 8082;
 pub struct Argo {
     processes: Vec<Supervised>,
     dir: TempDir,
+    /// The commits that have held a node, in their order.
+    pub held_commits: Vec<String>,
 }
 
 impl Argo {
     /// Starts Argo CD with an empty repository. It notices a push within a few seconds.
     pub async fn start(kube: &ControlPlane) -> Result<Self> {
-        let mut this = Self { processes: Vec::new(), dir: tempfile::tempdir()? };
+        let mut this = Self { processes: Vec::new(), dir: tempfile::tempdir()?, held_commits: Vec::new() };
         run(Command::new("git")
             .args(["init", "--bare", "--initial-branch=main", "git"])
             .current_dir(&this.dir))?;

@@ -1,35 +1,29 @@
 //! The stages with the CronJob `pi-backup`. Once a stage has turned it on, it stays on.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, ensure};
 use pi_e2e::object_store::Key;
 use serde_json::{Value, json};
 
-use crate::restores::{self, RESTORE};
-use crate::site::Site;
-use crate::stages::{self, CHANGE, UID};
-use crate::{bucket, gitops, guide};
+use crate::site::{DEPLOY, Site};
+use crate::stages::{self, UID, UNINSTALL};
+use crate::{bucket, gitops, guide, restores};
 
+/// The heading of the section that turns the backups on.
 pub const SCHEDULE: &str = "Schedule backups";
 const FETCH: &str = "Fetch a backup from the bucket";
 const RETAINED: &str = "The volumes outlived the namespace";
-/// What the chart's notes say of a region without backups.
-pub const WARNING: &str = "takes no backups";
 
 const EVERY_MINUTE: &str = "* * * * *";
-/// Long enough for [`EVERY_MINUTE`] to be due.
-const OVER_A_MINUTE: Duration = Duration::from_secs(70);
 const JOBS: &str = "kubectl get jobs -n pi -l app=pi-backup";
 
 /// Follows the guide from the keys' files to the values, which it does not apply.
 pub async fn prepare(site: &mut Site<'_>) -> Result<()> {
-    let example = guide::block(SCHEDULE, "ini", 0)?;
+    let example = guide::block(SCHEDULE, "RCLONE_S3_PROVIDER")?;
     site.write("keys/backup-upload.env", &site.bucket.key_file(&example, Key::Upload))?;
     site.write("backup-read.env", &site.bucket.key_file(&example, Key::Read))?;
-    site.follow(SCHEDULE, 1).await?;
+    site.follow(SCHEDULE, "create secret").await?;
 
-    let mut values: Value = serde_saphyr::from_str(&guide::block(SCHEDULE, "yaml", 0)?)?;
+    let mut values: Value = serde_saphyr::from_str(&guide::block(SCHEDULE, "enabled: true")?)?;
     values["backup"]["upload"]["image"] = bucket::IMAGE.into();
     site.values["backup"] = values["backup"].take();
     Ok(())
@@ -43,7 +37,7 @@ pub async fn turn_on(site: &mut Site<'_>) -> Result<()> {
 
     let before = site.pods(UID).await?;
     prepare(site).await?;
-    ensure!(!site.follow(SCHEDULE, 2).await?.contains(WARNING), "the notes warn of a region with backups");
+    ensure!(!site.deploy().await?.contains(SCHEDULE), "a task is to schedule backups, which are on");
     ensure!(site.pods(UID).await? == before, "turning backups on has restarted a node");
     run_now(site).await.map(drop)
 }
@@ -51,7 +45,7 @@ pub async fn turn_on(site: &mut Site<'_>) -> Result<()> {
 /// Starts a run by the guide, and returns the name of the first region's newest file.
 pub async fn run_now(site: &Site<'_>) -> Result<String> {
     let before = site.bucket.files()?;
-    site.follow(SCHEDULE, 3).await?;
+    site.follow(SCHEDULE, "create job").await?;
 
     let mut after = site.bucket.files()?;
     ensure!(before.iter().all(|name| after.contains(name)), "a run has deleted a backup");
@@ -69,14 +63,14 @@ pub async fn outlast_an_outage(site: &mut Site<'_>) -> Result<()> {
     site.values["backup"]["schedule"] = EVERY_MINUTE.into();
     site.values["backup"]["timeoutSeconds"] = 40.into();
     site.values["node"]["podAnnotations"] = json!({"restarted": "while the bucket is down"});
-    site.follow(CHANGE, 0).await?;
+    site.deploy().await?;
     ensure!(stages::restarted(site, &pods).await?.len() == 3, "not every node has restarted");
     site.await_output(JOBS, "Failed").await?;
 
     site.values["backup"]["timeoutSeconds"] = 3600.into();
-    site.follow(CHANGE, 0).await?;
+    site.deploy().await?;
     let job = await_failed_upload(site).await?;
-    let shown = site.follow(SCHEDULE, 4).await?;
+    let shown = site.follow(SCHEDULE, "--all-containers").await?;
     for cause in ["DeadlineExceeded", "connection refused"] {
         ensure!(shown.contains(cause), "the guide's commands do not show {cause:?}");
     }
@@ -112,7 +106,7 @@ pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
     turn_on(site).await?;
     create_secret(site, "before-backup").await?;
     site.values["backup"]["schedule"] = EVERY_MINUTE.into();
-    site.follow(CHANGE, 0).await?;
+    site.deploy().await?;
     let good = await_scheduled_backup(site).await?;
 
     // Without the bucket, no later run can save this secret.
@@ -126,7 +120,7 @@ pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
     ensure!(empty > good && group_of(&empty) != group_of(&good), "{empty} does not hide {good}");
 
     fetch(site, &good).await?;
-    restore(site).await?;
+    restore_without_a_namespace(site).await?;
     let listed = site.run("pi --config acme.yaml secret list").await?;
     ensure!(listed.contains("before-backup") && !listed.contains("after-backup"), "wrong secrets");
 
@@ -142,18 +136,22 @@ pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
 pub async fn lose_the_namespace_but_not_the_volumes(site: &mut Site<'_>) -> Result<()> {
     turn_on(site).await?;
     let claims = Vec::from_iter(site.nodes.iter().map(|id| format!("data-pi-node-{id}-0"))).join(" ");
-    let volumes = site.output(&format!("pi_kubectl get pvc {claims} -o jsonpath='{{..volumeName}}'")).await?;
+    let volumes = format!("kubectl get pvc -n pi {claims} -o jsonpath='{{..volumeName}}'");
+    let volumes = site.output(&volumes).await?;
     delete_namespace(site).await?;
+    site.refused(DEPLOY, "namespace").await?;
 
-    let listed = site.follow(RETAINED, 0).await?;
+    let listed = site.follow(RETAINED, "get pv").await?;
     ensure!(volumes.split(' ').all(|volume| listed.contains(volume)), "the list lacks one of {volumes}");
 
-    site.run(&format!("VOLUMES='{volumes}'\n{}", guide::commands(RETAINED, 1)?)).await?;
-    create_namespace_again(site).await?;
+    site.run(&format!("VOLUMES='{volumes}'\n{}", guide::block(RETAINED, "patch pv")?)).await?;
+    site.follow(RETAINED, "create namespace").await?;
+    refill_namespace(site).await?;
+    site.follow(RETAINED, "deploy").await?;
     if site.argo.is_some() {
-        return gitops::install_again(site).await;
+        gitops::start_a_sync(site).await?;
     }
-    site.follow(RETAINED, 2).await.map(drop)
+    Ok(())
 }
 
 /// Creates a secret of the tenant `acme`.
@@ -173,52 +171,53 @@ async fn await_scheduled_backup(site: &Site<'_>) -> Result<String> {
 
 /// Deletes the region's namespace, and waits until it is gone.
 pub async fn delete_namespace(site: &Site<'_>) -> Result<()> {
-    site.follow("Uninstall", 3).await.map(drop)
+    site.follow(UNINSTALL, "delete namespace").await.map(drop)
 }
 
-/// Follows the guide to a new namespace with the upload key.
-pub async fn create_namespace_again(site: &Site<'_>) -> Result<()> {
-    site.follow(RESTORE, 8).await?;
-    site.restrict_namespace().await
+/// Gives a new namespace what the operator had put into the lost one.
+async fn refill_namespace(site: &Site<'_>) -> Result<()> {
+    site.follow(SCHEDULE, "create secret").await?;
+    site.restrict_namespace("pi").await
 }
 
 /// Returns the name of the empty region's backup.
 async fn form_again_by_mistake(site: &Site<'_>) -> Result<String> {
-    create_namespace_again(site).await?;
-    site.follow("Install", 1).await?;
-    site.run("rm formed/us-central1; pi cluster form -f cluster.toml --wait 10m").await?;
+    site.run(&format!("rm formed/us-central1; {DEPLOY}")).await?;
+    site.run("pi cluster form -f cluster.toml --wait 10m").await?;
+    refill_namespace(site).await?;
     run_now(site).await
 }
 
 /// Follows the guide to the backup with the latest data, of the group and the day of `example`.
 pub async fn fetch(site: &Site<'_>, example: &str) -> Result<()> {
-    ensure!(site.follow(FETCH, 0).await?.contains(example), "the list lacks {example}");
-
     let day = &example["us-central1-".len()..][..8];
-    let variables = format!("GROUP={} DAY={day}", group_of(example));
-    let verified = site.run(&format!("{variables}\n{}", guide::commands(FETCH, 1)?)).await?;
+    let variables = format!("REGION=us-central1 GROUP={} DAY={day}", group_of(example));
+    let run = async |commands: String| site.run(&format!("{variables}\n{commands}")).await;
+
+    ensure!(run(guide::block(FETCH, "rclone ls")?).await?.contains(example), "the list lacks {example}");
+    let verified = run(guide::block(FETCH, "rclone copy")?).await?;
 
     let times = verified.lines().filter_map(|line| line.split_once(": has every change up to "));
     let (path, _) = times.max_by_key(|(_, time)| *time).context("`verify` has printed no time")?;
-    site.run(&guide::commands(FETCH, 2)?.replace("fetched/FILE", path)).await.map(drop)
+    run(guide::block(FETCH, "fetched/FILE")?.replace("fetched/FILE", path)).await.map(drop)
 }
 
-/// Follows the steps of a restore, which begins without the namespace.
-async fn restore(site: &mut Site<'_>) -> Result<()> {
-    create_namespace_again(site).await?;
-    let held = restores::hold_a_new_node(site).await?;
-    restores::restore_onto(site, held).await?;
+/// Restores the fetched backup, which creates the namespace again.
+pub async fn restore_without_a_namespace(site: &mut Site<'_>) -> Result<()> {
+    restores::write_new_ids(site).await?;
+    restores::stop_after_the_data(site).await?;
+    let is_suspended =
+        site.output("kubectl get cronjob pi-backup -n pi -o jsonpath='{.spec.suspend}'").await?;
+    ensure!(is_suspended == "true", "backups are scheduled while a node is held");
 
-    tokio::time::sleep(OVER_A_MINUTE).await;
-    let jobs = site.output(&format!("{JOBS} -o name")).await?;
-    ensure!(jobs.is_empty(), "a run has started while a node was held: {jobs}");
-    restores::remove_hold(site).await
+    refill_namespace(site).await?;
+    restores::restore(site).await
 }
 
 /// Spares the later stages a run in every minute.
 async fn use_default_schedule(site: &mut Site<'_>) -> Result<()> {
     site.values["backup"].as_object_mut().context("backups are off")?.remove("schedule");
-    site.follow(CHANGE, 0).await.map(drop)
+    site.deploy().await.map(drop)
 }
 
 /// The Raft group in a backup's name.

@@ -22,6 +22,6 @@ pub async fn create(cluster: &KubeCluster) -> Result<ObjectStore> {
     let copy = format!("install -D {rclone:?} bin/rclone; cp --parents -L /lib*/ld-linux* .");
     cluster.node.add_image(IMAGE, &copy)?;
 
-    let block = guide::commands("Schedule backups", 0)?;
+    let block = guide::block("Schedule backups", "aws s3 mb")?;
     ObjectStore::create(format!("{}:{PORT}", KubeCluster::ADDRESS), &block).await
 }

@@ -1,4 +1,4 @@
-//! The stages in which an upgrade fails.
+//! The stages in which an upgrade with plain Helm fails, and `pi cluster deploy` repairs it.
 //!
 //! Helm handles SIGTERM like its timeout. The stages send it after an event, because a timeout
 //! could expire too early on a busy machine.
@@ -6,8 +6,8 @@
 use anyhow::{Result, ensure};
 
 use crate::guide;
-use crate::site::Site;
-use crate::stages::{CHANGE, UID};
+use crate::site::{DEPLOY, Site};
+use crate::stages::{UID, UNINSTALL};
 
 const GENERATE: &str = "pi-region generate cluster.toml";
 const UPGRADE: &str = "helm upgrade pi $CHART -n pi -f us-central1/values.yaml -f values.yaml --timeout 30m";
@@ -24,7 +24,7 @@ pub async fn abandon_a_new_node(site: &mut Site<'_>) -> Result<()> {
 
     site.nodes.pop();
     repair(site).await?;
-    // Later stages use new ids.
+    // The node has left a volume, and later stages use new ids.
     site.removed.push(id);
     ensure!(site.pods(UID).await? == before, "the pods of the members have changed");
     Ok(())
@@ -56,7 +56,7 @@ pub async fn roll_back_automatically(site: &mut Site<'_>) -> Result<()> {
     ensure!(site.pods(UID).await?.len() == 4, "a member's pod was deleted");
 
     // No successful revision has this node, so Helm does not delete it.
-    site.follow("Roll back", 1).await?;
+    site.follow("Roll back", "pending-upgrade").await?;
     site.change_nodes(&[id], 0);
     repair(site).await?;
     ensure!(site.pods(UID).await? == before, "the pods of the other members have changed");
@@ -66,22 +66,20 @@ pub async fn roll_back_automatically(site: &mut Site<'_>) -> Result<()> {
 /// Tries another size of the volumes, and then values that have none of the region's nodes.
 pub async fn refuse_upgrades(site: &Site<'_>) -> Result<()> {
     let (pods, objects) = (site.pods(UID).await?, site.output(OBJECTS).await?);
-    let output = site.run(&format!("! {UPGRADE} --set node.storage=50Gi")).await?;
-    ensure!(output.contains("cannot change"), "the chart did not refuse the size");
+    site.refused(&format!("{DEPLOY} -- --set node.storage=50Gi"), "cannot change").await?;
     ensure!(site.output(OBJECTS).await? == objects, "a refused size changed the objects");
 
     // Each id gets the prefix 9.
     site.run(r#"sed -E '/^    (nodes = |"[0-9]+": )/ s/[0-9]+/9&/g' us-central1/values.yaml >other.yaml"#)
         .await?;
-    let output = site.run(&format!("! {}", UPGRADE.replace("us-central1/values.yaml", "other.yaml"))).await?;
-    ensure!(output.contains("Nothing was changed"), "the check did not refuse the nodes");
+    site.refused(&UPGRADE.replace("us-central1/values.yaml", "other.yaml"), "Nothing was changed").await?;
     ensure!(site.pods(UID).await? == pods, "a refused upgrade changed the pods");
     Ok(())
 }
 
 /// Follows [`refuse_upgrades`], whose last revision has none of the running nodes.
 pub async fn uninstall_after_refusal(site: &Site<'_>) -> Result<()> {
-    let commands = guide::commands("Uninstall", 0)?;
+    let commands = guide::block(UNINSTALL, "uninstall")?;
     let (helm, rest) = commands.split_once('\n').unwrap_or_default();
     site.run(helm).await?;
     let is_gone = format!("left=$({OBJECTS}); grep -e pi-node -e pi-rollout <<<$left || echo gone");
@@ -90,15 +88,15 @@ pub async fn uninstall_after_refusal(site: &Site<'_>) -> Result<()> {
     site.run(rest).await?;
     let left = site.output("kubectl get all -n pi -o name").await?;
     ensure!(left.is_empty(), "the guide's commands have left {left}");
-    site.follow("Uninstall", 2).await.map(drop)
+    site.follow(UNINSTALL, "deploy").await.map(drop)
 }
 
 /// Runs the guide's upgrade, as it advises after a failure.
 async fn repair(site: &Site<'_>) -> Result<()> {
     if is_helm_3(site).await? {
-        site.follow("After a failed upgrade", 0).await?;
+        site.follow("After a failed upgrade", "--force").await?;
     } else {
-        site.follow(CHANGE, 0).await?;
+        site.deploy().await?;
     }
     check_objects(site).await
 }

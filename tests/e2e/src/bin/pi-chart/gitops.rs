@@ -1,16 +1,22 @@
-//! The stages in which Argo CD runs the chart, with the guide's Application. The operator's shell
-//! then commits where it would call Helm, so `restores.rs` serves both ways.
+//! The stages in which Argo CD runs the chart, with the guide's Application, and the commits for
+//! which `pi` waits there.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::argo::Argo;
+use crate::background::Background;
 use crate::site::Site;
-use crate::stages::{self, CHANGE, UID};
-use crate::{backups, guide, restores};
+use crate::stages::{self, UID, UNINSTALL};
+use crate::{backups, guide};
 
-const GITOPS: &str = "GitOps";
+const SYNC_FAILS: &str = "If a sync fails or waits";
 const EXAMPLE_REPOSITORY: &str = "https://git.example.com/ops/pi.git";
 const POLICY: &str = "validatingadmissionpolicy,validatingadmissionpolicybinding pi-ca.pi.pi";
+
+/// As `argocd app delete pi` does.
+const DELETE_APPLICATION: &str = r#"kubectl -n argocd patch application pi --type merge \
+    -p '{"metadata": {"finalizers": ["resources-finalizer.argocd.argoproj.io"]}}'
+kubectl -n argocd delete application pi --timeout 10m"#;
 
 /// The operator's directory is also the home directory, and has files that only the test needs.
 const CREATE_CLONE: &str = "git init --quiet --initial-branch=main
@@ -18,7 +24,7 @@ git config user.name operator; git config user.email operator@example.com; git c
 printf '%s\\n' '/.*' '!.gitignore' /image.tar /backup-read.env /env >.git/info/exclude";
 
 /// `await_sync STATE` waits until the application has that state at the latest commit.
-const FUNCTIONS: &str = r#"
+pub const FUNCTIONS: &str = r#"
 sync_state() {
     kubectl -n argocd get application pi -o \
         jsonpath='{.status.sync.revision} {.status.operationState.phase} {.status.sync.status} {.status.health.status}'
@@ -31,15 +37,9 @@ await_sync() {
     done
 }
 push() { git add . && git commit --quiet --message "$1" && git push --quiet; }
-pi_helm() { push 'Hold a node'; }
 "#;
-const AWAIT_HEALTHY: &str = "await_sync 'Succeeded Synced Healthy'";
-
-/// The shell functions with which the guides' blocks commit instead of calling Helm.
-pub fn definitions() -> Result<String> {
-    let commit = guide::commands(GITOPS, 1)?;
-    Ok(format!("{FUNCTIONS}roll_out() {{\n{} && {AWAIT_HEALTHY}\n}}\n", commit.trim_end()))
-}
+/// Waits until the latest commit is rolled out.
+pub const AWAIT_HEALTHY: &str = "await_sync 'Succeeded Synced Healthy'";
 
 /// Installs the region from Git, up to the step that forms it.
 pub async fn install(site: &mut Site<'_>) -> Result<()> {
@@ -48,30 +48,64 @@ pub async fn install(site: &mut Site<'_>) -> Result<()> {
     site.argo = Some(argo);
 
     site.run(&format!("{CREATE_CLONE}\ngit remote add origin {repository}")).await?;
-    site.follow(GITOPS, 0).await?;
-    site.restrict_namespace().await?;
-
-    let application = guide::block(GITOPS, "yaml", 0)?.replace(EXAMPLE_REPOSITORY, &repository);
-    site.run(&format!("kubectl apply -f - <<END\n{application}END")).await?;
+    site.follow("Prepare the repository", "--new").await?;
+    create_application(site).await?;
     site.run("await_sync 'Succeeded Synced Progressing'").await.map(drop)
 }
 
-/// A commit restarts the nodes, the leader last.
+async fn create_application(site: &Site<'_>) -> Result<()> {
+    let repository = site.argo.as_ref().context("Argo CD does not run")?.repository();
+    let application = guide::block("Argo CD", "kind: Application")?.replace(EXAMPLE_REPOSITORY, &repository);
+    site.run(&format!("kubectl apply -f - <<END\n{application}END")).await.map(drop)
+}
+
+/// Edits `hold` and commits whenever a running `pi` asks for that, until it ends.
+pub async fn commit_when_asked(site: &mut Site<'_>, command: &mut Background) -> Result<()> {
+    while let Some(line) = command.next_line().await? {
+        let Some(line) = line.strip_prefix("waiting for a commit: ") else { continue };
+        if let Some(ids) = line.strip_prefix("write the line `hold: ").and_then(|rest| rest.split('`').next())
+        {
+            site.values["hold"] = serde_json::from_str(ids)?;
+            let commit = commit_the_hold(site).await?;
+            site.argo.as_mut().context("Argo CD does not run")?.held_commits.push(commit);
+        } else {
+            ensure!(line.starts_with("remove the line `hold`"), "unknown request");
+            site.remove_hold()?;
+            commit_the_hold(site).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the commit's id.
+async fn commit_the_hold(site: &Site<'_>) -> Result<String> {
+    site.follow("Restore or recover by two commits", "git push").await?;
+    Ok(site.output("git rev-parse HEAD").await?.trim().to_owned())
+}
+
+/// A commit restarts the nodes, the leader last. A second one upgrades the gateway.
 pub async fn restart_the_nodes(site: &mut Site<'_>) -> Result<()> {
+    stages::check_nothing_restarts(site).await?;
+
+    site.values["gateway"]["image"] = site.values["image"].clone();
     let image = site.use_new_image()?.into();
-    site.follow(CHANGE, 0).await?;
-    stages::check_rolled(site, &image).await
+    site.deploy().await?;
+    stages::check_order(&site.await_rollout(stages::ROLLED_OUT).await?)?;
+
+    site.values["gateway"]["image"] = "".into();
+    site.deploy().await?;
+    stages::check_upgraded(site, &image).await
 }
 
 /// A commit replaces a running node, whose volume stays.
 pub async fn replace_a_node(site: &mut Site<'_>) -> Result<()> {
     let (before, old) = (site.pods(UID).await?, site.nodes[1]);
     site.change_nodes(&[old], 1);
-    site.follow(CHANGE, 0).await?;
+    site.deploy().await?;
 
     let pod = format!("pi-node-{old}-0");
-    site.run(&format!("pi_kubectl wait pod/{pod} --for=delete --timeout 5m; pi_kubectl get pvc data-{pod}"))
-        .await?;
+    site.run(&format!("kubectl wait -n pi pod/{pod} --for=delete --timeout 5m")).await?;
+    site.run(&format!("kubectl get pvc -n pi data-{pod}")).await?;
     ensure!(stages::restarted(site, &before).await? == [pod], "another node has restarted");
     Ok(())
 }
@@ -80,10 +114,10 @@ pub async fn replace_a_node(site: &mut Site<'_>) -> Result<()> {
 pub async fn keep_the_policy(site: &mut Site<'_>) -> Result<()> {
     for is_on in [true, false] {
         site.values["protectCa"] = is_on.into();
-        site.follow(CHANGE, 0).await?;
+        site.deploy().await?;
         site.run(&format!("kubectl get {POLICY}")).await?;
     }
-    site.follow("Uninstall", 1).await.map(drop)
+    site.follow(UNINSTALL, "validatingadmissionpolicy").await.map(drop)
 }
 
 /// The hook of a mistyped image cannot start. The operator ends that sync, corrects the image, and
@@ -93,9 +127,9 @@ pub async fn end_a_waiting_sync(site: &mut Site<'_>) -> Result<()> {
     let image = std::mem::replace(&mut site.values["image"], "localhost/pi-secrets:typo".into());
     site.save()?;
     site.run("push 'Mistype the image'").await?;
-    site.await_output("pi_kubectl get pods -l app=pi-check", "ErrImageNeverPull").await?;
+    site.await_output("kubectl get pods -n pi -l app=pi-check", "ErrImageNeverPull").await?;
 
-    site.follow(GITOPS, 4).await?;
+    site.follow(SYNC_FAILS, "Terminating").await?;
     site.run("await_sync Failed").await?;
 
     // The objects already match this commit, so Argo CD starts no sync by itself.
@@ -107,8 +141,9 @@ pub async fn end_a_waiting_sync(site: &mut Site<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn start_a_sync(site: &Site<'_>) -> Result<()> {
-    site.follow(GITOPS, 3).await?;
+/// Starts a sync by hand, and waits until the region is healthy.
+pub async fn start_a_sync(site: &Site<'_>) -> Result<()> {
+    site.follow(SYNC_FAILS, "prune").await?;
     site.run(AWAIT_HEALTHY).await.map(drop)
 }
 
@@ -116,21 +151,46 @@ async fn start_a_sync(site: &Site<'_>) -> Result<()> {
 /// to that of the abandoned restore.
 pub async fn revert_to_held_commits(site: &Site<'_>) -> Result<()> {
     let before = site.pods(UID).await?;
-    let held = site.output("git log --reverse --grep='^Hold a node' --format=%H").await?;
-    let [recovery, _, abandoned, _] = Vec::from_iter(held.lines())[..] else {
+    let [recovery, _, abandoned, _] = &site.argo.as_ref().context("Argo CD does not run")?.held_commits[..]
+    else {
         bail!("run the stages `recover`, `rewind` and `cancel` first");
     };
 
     for (commit, cause) in [(recovery, "in neither `nodes` nor `removed`"), (abandoned, "are no members")] {
         site.run(&format!("git checkout {commit} -- . && push Revert && await_sync Failed")).await?;
-        ensure!(site.follow(GITOPS, 2).await?.contains(cause), "the refusal lacks {cause:?}");
-        tokio::time::sleep(stages::OBSERVE_FOR).await;
+        check_refusal(site, cause).await?;
         ensure!(site.pods(UID).await? == before, "the refused commit has changed the pods");
-
-        // This commits the latest files again.
-        site.follow(CHANGE, 0).await?;
+        undo_the_revert(site).await?;
     }
     Ok(())
+}
+
+/// Git returns to its first commit, whose nodes still have their volumes with old data. The
+/// operator deletes the refused Application with all its objects, and creates it again.
+pub async fn create_the_application_at_an_earlier_commit(site: &Site<'_>) -> Result<()> {
+    ensure!(site.nodes.iter().all(|id| *id > 3), "run the stage `rewind` first");
+    site.run("git checkout $(git rev-list --max-parents=0 HEAD) -- . && push Revert && await_sync Failed")
+        .await?;
+
+    site.run(DELETE_APPLICATION).await?;
+    create_application(site).await?;
+    site.run("await_sync Failed").await?;
+    check_refusal(site, "in neither `nodes` nor `removed`").await?;
+    let pods = site.pods(UID).await?;
+    ensure!(pods.is_empty(), "the earlier commit has started {pods:?}");
+    undo_the_revert(site).await
+}
+
+/// Checks the hook's log, and gives Argo CD the time to apply the commit nevertheless.
+async fn check_refusal(site: &Site<'_>, cause: &str) -> Result<()> {
+    let log = site.run(&guide::block(SYNC_FAILS, "app=pi-check")?).await?;
+    ensure!(log.contains(cause), "the refusal lacks {cause:?}");
+    tokio::time::sleep(stages::OBSERVE_FOR).await;
+    Ok(())
+}
+
+async fn undo_the_revert(site: &Site<'_>) -> Result<()> {
+    site.run(&format!("git revert --no-edit HEAD && git push --quiet && {AWAIT_HEALTHY}")).await.map(drop)
 }
 
 /// Deletes the namespace, and restores the backup that the CronJob has taken.
@@ -140,21 +200,11 @@ pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
     backups::delete_namespace(site).await?;
 
     backups::fetch(site, &backup).await?;
-    backups::create_namespace_again(site).await?;
-    let held = restores::hold_a_new_node(site).await?;
-    restores::restore_onto(site, held).await?;
-    restores::remove_hold(site).await?;
+    backups::restore_without_a_namespace(site).await?;
 
     let committed = site.output("git log --name-only --format=").await?;
     for private in ["keys/", "secrets.yaml", "acme.yaml", ".pibackup"] {
         ensure!(!committed.contains(private), "Git has {private}:\n{committed}");
     }
     Ok(())
-}
-
-/// The last step after the volumes have outlived the namespace.
-pub async fn install_again(site: &Site<'_>) -> Result<()> {
-    site.run("pi-region generate cluster.toml; pi_kubectl apply --server-side -f $REGION/secrets.yaml")
-        .await?;
-    start_a_sync(site).await
 }

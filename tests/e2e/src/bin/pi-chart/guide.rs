@@ -1,42 +1,36 @@
-//! Finds the blocks of the chart's guides.
+//! Finds the blocks of the chart's guides, by a heading and a text that the block contains.
 //!
-//! Name each heading and index by a literal or a constant: `xtask/tests/tidy` checks that the
-//! blocks exist.
+//! Name both by a literal or a constant: `xtask/tests/tidy` checks that the blocks exist.
 
-use anyhow::{Context as _, Result};
+use std::fs;
+
+use anyhow::{Context as _, Result, bail};
 use pi_test_report::markdown;
 
-const PAGES: [&str; 5] = [
-    include_str!("../../../../../docs/operating/regions.md"),
-    include_str!("../../../../../docs/operating/kubernetes.md"),
-    include_str!("../../../../../docs/operating/kubernetes-backups.md"),
-    include_str!("../../../../../docs/operating/keys-and-certificates.md"),
-    include_str!("../../../../../docs/operating/sealing.md"),
+const PAGES: [&str; 12] = [
+    "docs/operating/kubernetes.md",
+    "docs/operating/kubernetes-backups.md",
+    "docs/operating/kubernetes-failures.md",
+    "docs/operating/kubernetes-gitops.md",
+    "docs/operating/kubernetes-regions.md",
+    "docs/operating/audit.md",
+    "docs/operating/backups.md",
+    "docs/operating/keys-and-certificates.md",
+    "docs/operating/regions.md",
+    "docs/operating/sealing.md",
+    "docs/reference/helm.md",
+    "docs/reference/members.md",
 ];
 
-/// The heading of the section that adds a second region.
-pub const REGIONS: &str = "Several regions";
-
-/// The variables and functions that the other blocks use. The first line, which has the paths of a
-/// reader's machine, is left out.
-pub fn definitions() -> Result<String> {
-    let first = commands("Install", 0)?;
-    let (_, definitions) = first.split_once('\n').unwrap_or_default();
-
-    // Both regions run in one Kubernetes cluster.
-    let switches = commands(REGIONS, 1)?.replace("us-cluster", "$CONTEXT").replace("eu-cluster", "$CONTEXT");
-    Ok(format!("{definitions}{switches}"))
-}
-
-/// The command block with this index, below a heading.
-pub fn commands(heading: &str, index: usize) -> Result<String> {
-    block(heading, "sh skip", index)
-}
-
-/// The block of this kind with this index, below a heading. It loses the indentation of a list.
-pub fn block(heading: &str, kind: &str, index: usize) -> Result<String> {
-    let mut sections = PAGES.iter().flat_map(|page| markdown::sections(page, 2));
-    let section = sections.find(|section| section.heading == heading);
-    let block = section.and_then(|section| markdown::texts_of(section.text, kind).into_iter().nth(index));
-    block.with_context(|| format!("the guides have no block {index} of {kind:?} in {heading:?}"))
+/// The first block below this `##` heading that contains `text`. It loses the indentation of a list.
+pub fn block(heading: &str, text: &str) -> Result<String> {
+    for path in PAGES {
+        let page = fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;
+        let sections = markdown::sections(&page, 2).into_iter().filter(|section| section.heading == heading);
+        let mut blocks = sections.flat_map(|section| markdown::blocks(section.text));
+        if let Some(block) = blocks.find(|block| block.text.contains(text)) {
+            return Ok(block.unindented());
+        }
+    }
+    bail!("the guides have no block with {text:?} in {heading:?}")
 }

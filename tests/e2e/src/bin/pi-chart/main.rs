@@ -9,11 +9,16 @@
 //! previous release.
 
 mod argo;
+mod background;
 mod backups;
 mod bucket;
+mod by_hand;
 mod failures;
 mod gitops;
 mod guide;
+mod keys;
+mod kills;
+mod kms;
 mod previous;
 mod pulls;
 mod regions;
@@ -25,11 +30,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use pi_e2e::{KubeCluster, Sandbox};
 
 use self::site::{Release, Site};
-use self::stages::{ARGO_STAGES, INSTALLATIONS, STAGES};
+use self::stages::SERIES;
 
 /// Keeps the cluster after the last stage or a failure.
 const KEEP: &str = "--keep";
@@ -55,29 +60,20 @@ fn main() -> ExitCode {
 
 fn run() -> Result<bool> {
     let (keep, chosen): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|argument| argument == KEEP);
-    let mut chosen = Vec::from_iter(chosen.iter().map(String::as_str));
-    let known = if chosen.contains(&ARGO_STAGES[0]) { &ARGO_STAGES[..] } else { &STAGES[..] };
-    for name in &chosen {
-        ensure!(
-            known.contains(name),
-            "unknown stage {name:?}. With Helm: {}. Under Argo CD: {}",
-            STAGES.join(", "),
-            ARGO_STAGES.join(", ")
-        );
-    }
+    let chosen = Vec::from_iter(chosen.iter().map(String::as_str));
+    let series = SERIES.into_iter().find(|series| chosen.iter().all(|name| series.contains(name)));
+    let series = series.with_context(|| {
+        let known = SERIES.map(|series| series.join(" ")).join("\n  ");
+        format!("no series has the stages {chosen:?}. Choose them from one of these lines:\n  {known}")
+    })?;
     let Some(sandbox) = Sandbox::current() else { return Ok(Sandbox::run_this_program()?.success()) };
 
-    if chosen.is_empty() || (chosen == ARGO_STAGES[..1] && keep.is_empty()) {
-        chosen = known.to_vec();
-    }
+    let installation = series[0];
+    let is_whole_series = chosen.is_empty() || (chosen == [installation] && keep.is_empty());
+    let rest = if is_whole_series { series } else { &chosen };
+    let names = [installation].into_iter().chain(rest.iter().copied().filter(|name| *name != installation));
+    let release = if installation == "previous" { previous::release()? } else { Release::of_checkout()? };
 
-    // Every run begins with one installation.
-    let (first, rest): (Vec<&str>, Vec<&str>) =
-        chosen.into_iter().partition(|name| INSTALLATIONS.contains(name));
-    let first = first.first().copied().unwrap_or(STAGES[0]);
-    let release = if first == "previous" { previous::release()? } else { Release::of_checkout()? };
-
-    let names = [first].into_iter().chain(rest);
     tokio::runtime::Runtime::new()?.block_on(async {
         let cluster = KubeCluster::start(&sandbox, &DNS_RECORDS).await?;
         let mut site = Site::new(&cluster, release).await?;

@@ -4,12 +4,11 @@ use anyhow::{Result, ensure};
 use pi_test_report::RELEASED_BIN_DIR;
 use serde_json::json;
 
-use crate::backups;
 use crate::site::{Release, Site};
-use crate::stages::{self, CHANGE};
+use crate::{backups, by_hand, stages};
 
 /// With this option, the new chart gets the old chart's defaults, which lack every new value.
-const UPGRADE: &str = "pi_helm upgrade pi $CHART --reuse-values --wait --wait-for-jobs --timeout 30m";
+const REUSE_VALUES: &str = "helm upgrade pi -n pi --reuse-values --wait --wait-for-jobs --timeout 30m";
 
 /// The programs and the chart of the previous release.
 pub fn release() -> Result<Release> {
@@ -17,26 +16,33 @@ pub fn release() -> Result<Release> {
     Ok(Release { programs: crate::path_in(RELEASED_BIN_DIR)?, deploy: source.join("deploy") })
 }
 
-/// Upgrades the nodes and then the gateways to this checkout, and turns backups on.
+/// Tries this checkout's chart with plain Helm, and returns to the previous one. Then one
+/// `pi cluster deploy` upgrades the chart, the nodes and the gateways.
 pub async fn upgrade(site: &mut Site<'_>) -> Result<()> {
     let load = site.start_load().await?;
-    let old = site.values["image"].clone();
-    let new = site.use_release(Release::of_checkout()?).await?;
+    let checkout = Release::of_checkout()?;
+    let chart = checkout.deploy.join("helm/pi-secrets");
 
-    let output = site.run(&format!("{UPGRADE} --set image={new} --set gateway.image={old}")).await?;
-    stages::check_rolled(site, &new.into()).await?;
-    ensure!(output.contains(backups::WARNING), "the notes do not warn of a region without backups");
+    let output = site.run(&format!("{REUSE_VALUES} {chart:?}")).await?;
+    ensure!(output.contains("takes no backups"), "the notes do not warn of a region without backups");
     let cron_jobs = site.output("kubectl get cronjobs -n pi -o name").await?;
     ensure!(cron_jobs.is_empty(), "the upgrade has created {cron_jobs}");
 
+    // The values name no upload command, and the old chart has no default for it.
     backups::prepare(site).await?;
-    site.write("backup.yaml", &json!({"backup": site.values["backup"]}).to_string())?;
-    site.run(&format!("{UPGRADE} --set gateway.image= -f backup.yaml")).await?;
-    let backup = backups::run_now(site).await?;
-    backups::fetch(site, &backup).await?;
+    let backup = site.values.as_object_mut().and_then(|values| values.remove("backup"));
+    site.write("backup.yaml", &json!({"backup": backup}).to_string())?;
+    site.run(&format!("{REUSE_VALUES} {chart:?} -f backup.yaml")).await?;
+    let name = backups::run_now(site).await?;
+    backups::fetch(site, &name).await?;
+    by_hand::run_as_in_0_13(site, "roll_out").await?;
 
-    site.run("pi cluster upgrade finalize -r $REGION").await?;
-    site.follow(CHANGE, 0).await?;
+    let image = site.use_release(&checkout).await?.into();
+    stages::check_order(&site.deploy().await?)?;
+    stages::check_upgraded(site, &image).await?;
+    site.run("pi cluster upgrade finalize -r us-central1").await?;
+    stages::check_nothing_restarts(site).await?;
+
     site.stop_load(load).await?;
     site.verify().await
 }

@@ -1,68 +1,107 @@
-//! The stages that restore or recover the region with the value `hold`. They follow the same blocks
-//! with Helm and under Argo CD.
+//! The stages that restore or recover the region, with `pi cluster restore` and
+//! `pi cluster deploy --hold`. Most of them run both with Helm and under Argo CD.
 
-use anyhow::{Context as _, Result, ensure};
-use serde_json::json;
+use std::process::ExitStatus;
 
-use crate::site::Site;
-use crate::stages::{self, ROLLED_OUT};
-use crate::{backups, guide};
+use anyhow::{Result, ensure};
 
-pub const RESTORE: &str = "Restore a region";
+use crate::keys::ROTATE;
+use crate::site::{DEPLOY, Site};
+use crate::{backups, gitops, guide, kills, stages};
+
 const RECOVER: &str = "A majority is lost for good";
+/// Writes the file that the guide restores.
+pub const TAKE_BACKUP: &str = "pi cluster backup -r us-central1 --output ~/us-central1.pibackup";
 
 /// All volumes are lost, and the nodes run again with empty ones.
 pub async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
-    site.follow("Take a backup", 0).await?;
+    site.run(TAKE_BACKUP).await?;
     stages::uninstall(site).await?;
     site.run("kubectl delete pvc -n pi --all").await?;
 
     // The nodes are new enough to be formatted again, but nothing forms the region.
-    stages::follow_without_waiting(site, "Uninstall", 2).await?;
-    site.await_rollout("restore a backup").await?;
-    let refusal = site.run("! pi cluster form -f cluster.toml").await?;
-    ensure!(refusal.contains("backups.md"), "the refusal does not name the guide to a restore");
+    site.interrupt(DEPLOY, site.await_rollout("restore a backup")).await?;
+    site.refused("pi cluster form -f cluster.toml", "backups.md").await?;
 
-    let held = hold_a_new_node(site).await?;
-    restore_onto(site, held).await?;
-    remove_hold(site).await?;
-    check_repetition_is_refused(site, &guide::commands(RESTORE, 4)?, held, "it holds a node's data").await
+    write_new_ids(site).await?;
+    restore(site).await
 }
 
 /// The region serves, but has a secret that the backup lacks.
 pub async fn replace_wrong_data(site: &mut Site<'_>) -> Result<()> {
-    site.follow("Take a backup", 0).await?;
-    backups::create_secret(site, "wrong").await?;
-    let kept = Kept::list(site).await?;
+    let kept = back_up_and_spoil(site).await?;
+    write_new_ids(site).await?;
 
-    let held = hold_a_new_node(site).await?;
-    restore_onto(site, held).await?;
-    remove_hold(site).await?;
+    let backups = "find . -name '*.pibackup' | wc -l";
+    let before: usize = site.output(backups).await?.trim().parse()?;
+    restore(site).await?;
+    let after: usize = site.output(backups).await?.trim().parse()?;
+    ensure!(after == before + 1, "the restore has saved no backup of the replaced data");
+    check_restored(site, &kept).await?;
 
-    let listed = site.run("pi --config acme.yaml secret list").await?;
-    ensure!(listed.contains("regcred") && !listed.contains("wrong"), "wrong secrets");
-    kept.check(site).await
+    // A repeated command must keep what was written after the restore.
+    backups::create_secret(site, "later").await?;
+    restore(site).await?;
+    site.run("pi --config acme.yaml secret delete later").await.map(drop)
+}
+
+/// Each run of one restore is killed a step later than the last.
+pub async fn kill_after_each_step(site: &mut Site<'_>) -> Result<()> {
+    let kept = back_up_and_spoil(site).await?;
+    write_new_ids(site).await?;
+
+    kills::kill_with_helm(site, &command()?).await?;
+    let steps = [kills::HELM, kills::SECRETS, kills::RESTORED_DATA, kills::HELM_WITHOUT_HOLD];
+    kills::kill_after_each(site, &steps, &command()?).await?;
+    restore(site).await?;
+    check_restored(site, &kept).await
+}
+
+/// The wrong backup is already on the held volume when the operator restores the right one.
+pub async fn continue_with_another_backup(site: &mut Site<'_>) -> Result<()> {
+    let kept = back_up_and_spoil(site).await?;
+    site.run(&format!("mv us-central1.pibackup right.pibackup; {TAKE_BACKUP}")).await?;
+    write_new_ids(site).await?;
+    stop_after_the_data(site).await?;
+
+    site.run("mv right.pibackup us-central1.pibackup").await?;
+    write_new_ids(site).await?;
+    restore(site).await?;
+    check_restored(site, &kept).await
+}
+
+/// The only copy of `keys` is from before a rotation of the seal key, and so is the backup.
+pub async fn restore_with_older_keys(site: &mut Site<'_>) -> Result<()> {
+    let kept = back_up_and_spoil(site).await?;
+    site.run("cp -a keys older-keys").await?;
+    site.follow(ROTATE, "seal-key add").await?;
+    site.follow(ROTATE, "seal-key activate").await?;
+    site.run("rm -r keys; mv older-keys keys").await?;
+    site.refused(DEPLOY, "outdated").await?;
+
+    write_new_ids(site).await?;
+    restore(site).await?;
+    check_restored(site, &kept).await?;
+    stages::check_nothing_restarts(site).await
 }
 
 /// The operator restores the backup onto a held node, and then returns to the old nodes.
 pub async fn abandon_a_restore(site: &mut Site<'_>) -> Result<()> {
-    site.follow("Take a backup", 0).await?;
-    backups::create_secret(site, "only-on-old-nodes").await?;
-    let (old, kept) = (site.nodes.clone(), Kept::list(site).await?);
-
-    let held = hold_a_new_node(site).await?;
-    restore_onto(site, held).await?;
+    let (old, kept) = (site.nodes.clone(), back_up_and_spoil(site).await?);
+    write_new_ids(site).await?;
+    stop_after_the_data(site).await?;
 
     let new = std::mem::replace(&mut site.nodes, old.clone());
     site.removed.retain(|id| !old.contains(id));
     site.removed.extend(&new);
-    site.values["hold"] = json!([old[0]]);
-    site.follow(RESTORE, 7).await?;
-    site.follow(RESTORE, 2).await?;
-    await_held_pod(site, old[0], &new).await?;
-    remove_hold(site).await?;
+    let steps = guide::block("Abandon a restore in Kubernetes", "--hold")?;
+    let hold = steps.split("&&").next().unwrap_or_default();
+    run_and_commit(site, &for_node(hold, old[0])).await?;
+    site.remove_hold()?;
+    site.deploy().await?;
 
-    site.run("pi --config acme.yaml secret delete only-on-old-nodes").await?;
+    // Only the old nodes have this secret.
+    site.run("pi --config acme.yaml secret delete wrong").await?;
     kept.check(site).await
 }
 
@@ -70,86 +109,101 @@ pub async fn abandon_a_restore(site: &mut Site<'_>) -> Result<()> {
 pub async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
     let (survivor, lost) = (site.nodes[0], site.nodes[1..].to_vec());
     for id in &lost {
-        site.run(&format!("pi_kubectl delete pvc/data-pi-node-{id}-0 pod/pi-node-{id}-0")).await?;
+        site.run(&format!("kubectl delete -n pi pvc/data-pi-node-{id}-0 pod/pi-node-{id}-0")).await?;
     }
-    site.run(&format!("pi_kubectl wait pod/pi-node-{survivor}-0 --for=condition=Ready=false --timeout 5m"))
-        .await?;
+    site.run(&format!(
+        "kubectl wait -n pi pod/pi-node-{survivor}-0 --for=condition=Ready=false --timeout 5m"
+    ))
+    .await?;
     let kept = Kept::list(site).await?;
 
     site.change_nodes(&lost, 2);
-    site.values["hold"] = json!([survivor]);
-    site.follow(RECOVER, 0).await?;
-    run_for_node(site, &guide::commands(RECOVER, 1)?, survivor).await?;
-    await_held_pod(site, survivor, &lost).await?;
+    run_and_commit(site, &for_node(&guide::block(RECOVER, "--hold")?, survivor)).await?;
+    site.run(&for_node(&guide::block(RECOVER, "kubectl")?, survivor)).await?;
+    let recover = for_node(&guide::block(RECOVER, "pi-region/pi-region.toml --accept-loss")?, survivor);
+    ensure!(!site.run(&recover).await?.contains("pi-region serve"), "the next step is one for machines");
 
-    let recover = guide::commands(RECOVER, 2)?;
-    check_next_step(&run_for_node(site, &recover, survivor).await?)?;
-    remove_hold(site).await?;
+    site.remove_hold()?;
+    site.deploy().await?;
     kept.check(site).await?;
-    check_repetition_is_refused(site, &recover, survivor, "is locked").await
-}
-
-/// Follows steps 1 and 2 of a restore. Returns the id of the held node.
-pub async fn hold_a_new_node(site: &mut Site<'_>) -> Result<u64> {
-    site.follow(RESTORE, 0).await?;
-    let old = site.nodes.clone();
-    let held = site.change_nodes(&old, 3);
-    site.values["hold"] = json!([held]);
-
-    let generated = site.follow(RESTORE, 1).await?;
-    ensure!(!generated.contains("warning"), "`generate` has warned of something");
-    site.follow(RESTORE, 2).await?;
-    await_held_pod(site, held, &old).await?;
-    Ok(held)
-}
-
-/// Follows step 2 of a restore.
-pub async fn await_held_pod(site: &Site<'_>, held: u64, old: &[u64]) -> Result<()> {
-    let old = Vec::from_iter(old.iter().map(u64::to_string)).join(",");
-    run_for_node(site, &format!("OLD={old}\n{}", guide::commands(RESTORE, 3)?), held).await.map(drop)
-}
-
-/// Follows step 3 of a restore.
-pub async fn restore_onto(site: &Site<'_>, held: u64) -> Result<()> {
-    check_next_step(&run_for_node(site, &guide::commands(RESTORE, 4)?, held).await?)
-}
-
-/// Follows step 4 of a restore.
-pub async fn remove_hold(site: &mut Site<'_>) -> Result<()> {
-    site.values.as_object_mut().context("the values are a mapping")?.remove("hold");
-    site.follow(RESTORE, 5).await?;
-    ensure!(site.follow(RESTORE, 6).await?.contains("matches cluster.toml"), "the region lacks a node");
-    site.await_rollout(ROLLED_OUT).await.map(drop)
-}
-
-async fn run_for_node(site: &Site<'_>, commands: &str, id: u64) -> Result<String> {
-    site.run(&format!("NODE={id}\n{commands}")).await
-}
-
-fn check_next_step(output: &str) -> Result<()> {
-    ensure!(output.contains("Remove `hold`") && !output.contains("pi-region serve"), "wrong next step");
+    let refusal = site.refused(&recover, "is locked").await?;
+    ensure!(!refusal.contains("fuser"), "the advice is one for machines");
     Ok(())
 }
 
-/// Runs each command again, after its procedure has finished.
-async fn check_repetition_is_refused(site: &Site<'_>, commands: &str, id: u64, cause: &str) -> Result<()> {
-    for command in commands.lines() {
-        let output = run_for_node(site, &format!("! {}", command.trim_end_matches(" &&")), id).await?;
-        ensure!(output.contains(cause), "the refusal lacks {cause:?}");
+/// The guide's restore, without its question.
+pub fn command() -> Result<String> {
+    Ok(format!("{} --yes", guide::block("Restore a region", "pi cluster restore")?.trim_end()))
+}
+
+/// Gives the region new ids, which must be those that the command prints.
+pub async fn write_new_ids(site: &mut Site<'_>) -> Result<()> {
+    let refusal = site.refused(&command()?, "removed = ").await?;
+    site.change_nodes(&site.nodes.clone(), 3);
+    site.removed.sort_unstable();
+
+    for line in [format!("nodes = {:?}", site.nodes), format!("removed = {:?}", site.removed)] {
+        ensure!(refusal.contains(&line), "the refusal lacks {line:?}");
     }
     Ok(())
 }
 
+/// Runs the restore to its end, after which the region must serve immediately.
+pub async fn restore(site: &mut Site<'_>) -> Result<()> {
+    run_and_commit(site, &command()?).await?;
+    site.verify().await
+}
+
+/// Kills the restore when the held volume has the backup.
+pub async fn stop_after_the_data(site: &mut Site<'_>) -> Result<()> {
+    let command = kills::after(site, kills::RESTORED_DATA, &command()?)?;
+    kills::check_killed(attend(site, &command).await?)
+}
+
+async fn run_and_commit(site: &mut Site<'_>, command: &str) -> Result<()> {
+    let status = attend(site, command).await?;
+    ensure!(status.success(), "{status} of {command}");
+    Ok(())
+}
+
+/// Saves the files, and runs a command that waits for commits under Argo CD.
+async fn attend(site: &mut Site<'_>, command: &str) -> Result<ExitStatus> {
+    site.save()?;
+    let mut running = site.start(command)?;
+    if site.argo.is_some() {
+        gitops::commit_when_asked(site, &mut running).await?;
+    }
+    Ok(running.finish().await?.0)
+}
+
+/// The guides' examples are for node 1.
+fn for_node(commands: &str, id: u64) -> String {
+    commands.replace("--hold 1", &format!("--hold {id}")).replace("pi-node-1-", &format!("pi-node-{id}-"))
+}
+
+/// Takes a backup, and then creates the secret `wrong`.
+pub async fn back_up_and_spoil(site: &Site<'_>) -> Result<Kept> {
+    site.run(TAKE_BACKUP).await?;
+    backups::create_secret(site, "wrong").await?;
+    Kept::list(site).await
+}
+
+/// Checks that only the file's nodes run, with the data of [`back_up_and_spoil`]'s backup.
+pub async fn check_restored(site: &Site<'_>, kept: &Kept) -> Result<()> {
+    let listed = site.run("pi --config acme.yaml secret list").await?;
+    ensure!(listed.contains("regcred") && !listed.contains("wrong"), "wrong secrets");
+    stages::check_images(site, &site.values["image"]).await?;
+    kept.check(site).await
+}
+
 /// The unique ids of the gateways' Service and of all volume claims, which no procedure may delete.
-struct Kept(String);
+pub struct Kept(String);
 
 impl Kept {
     async fn list(site: &Site<'_>) -> Result<Self> {
         let uids = "-o jsonpath='{..metadata.uid} '";
-        Ok(Self(
-            site.output(&format!("pi_kubectl get service pi-gateway {uids}; pi_kubectl get pvc {uids}"))
-                .await?,
-        ))
+        let commands = format!("kubectl get -n pi service pi-gateway {uids}; kubectl get -n pi pvc {uids}");
+        Ok(Self(site.output(&commands).await?))
     }
 
     async fn check(&self, site: &Site<'_>) -> Result<()> {

@@ -10,11 +10,18 @@ use anyhow::{Context as _, Result, ensure};
 use pi_client::{Client, KeyFile};
 use pi_e2e::object_store::ObjectStore;
 use pi_e2e::{History, KubeCluster, Load, US};
+use pi_seal::kms::fake::FakePlugin;
 use serde_json::{Value, json};
 
 use crate::argo::Argo;
+use crate::background::Background;
 use crate::pulls::Pulls;
 use crate::{bucket, gitops, guide};
+
+/// The command that applies the operator's files, for the stages that add an option or interrupt it.
+pub const DEPLOY: &str = "pi cluster deploy -f cluster.toml";
+/// Where the guides expect the chart of the package `pi-secrets`.
+const PACKAGED_CHART: &str = "/usr/share/pi-secrets/helm/pi-secrets";
 
 /// How long a condition may take. Unoptimised programs share the machine with Kubernetes.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -26,7 +33,6 @@ const SLOW_RAFT: &str =
 const PACKED_IMAGE: &str = "docker.io/library/pi-secrets:dev";
 
 /// The version of Pi that the operator has installed.
-#[derive(Clone)]
 pub struct Release {
     /// The directory of its programs.
     pub programs: PathBuf,
@@ -48,7 +54,10 @@ pub struct Site<'a> {
     pub bucket: ObjectStore,
     /// Argo CD, if it runs the chart instead of Helm.
     pub argo: Option<Argo>,
-    release: Release,
+    /// The KMS plugin of all nodes, if the region has no key file.
+    pub kms: Option<FakePlugin>,
+    /// The installed packages, as below `/usr`.
+    prefix: tempfile::TempDir,
     dir: tempfile::TempDir,
     pub nodes: Vec<u64>,
     pub removed: Vec<u64>,
@@ -82,7 +91,8 @@ impl<'a> Site<'a> {
             cluster,
             bucket,
             argo: None,
-            release,
+            kms: None,
+            prefix: tempfile::tempdir()?,
             dir,
             nodes,
             removed,
@@ -92,18 +102,22 @@ impl<'a> Site<'a> {
             trusted,
             histories,
         };
-        this.use_release(this.release.clone()).await?;
+        this.use_release(&release).await?;
         Ok(this)
     }
 
-    /// Gives the operator the programs and the chart of `release`, and the cluster's node its
-    /// image. Returns the image's name, which the values now have.
-    pub async fn use_release(&mut self, release: Release) -> Result<String> {
-        let (script, programs) = (release.deploy.join("image/pack.sh"), &release.programs);
-        self.run(&format!("sh {script:?} {programs:?} pi-secrets dev image.tar")).await?;
-        self.cluster.node.containerd().import(&self.dir.path().join("image.tar"))?;
+    /// Gives the operator the programs and the chart of `release`, as its packages would, and the
+    /// cluster's node its image. Returns the image's name, which the values now have.
+    pub async fn use_release(&mut self, Release { programs, deploy }: &Release) -> Result<String> {
+        self.output(&format!(
+            "sh {deploy:?}/image/pack.sh {programs:?} pi-secrets dev image.tar
+             install -D -t {prefix:?}/bin {programs:?}/{{pi,pi-region,pi-gateway,docker-credential-pi}}
+             rm -rf $CHART; mkdir -p $CHART; cp -rT {deploy:?}/helm/pi-secrets $CHART",
+            prefix = self.prefix.path()
+        ))
+        .await?;
 
-        self.release = release;
+        self.cluster.node.containerd().import(&self.dir.path().join("image.tar"))?;
         self.use_new_image()
     }
 
@@ -124,24 +138,27 @@ impl<'a> Site<'a> {
         next
     }
 
-    /// Creates a namespace that refuses pods above the PodSecurity level `restricted`.
-    pub async fn create_namespace(&self, name: &str) -> Result<()> {
-        let labels = [("pod-security.kubernetes.io/enforce", "restricted")];
-        self.cluster.control_plane.create_namespace(name, &labels).await
+    /// Makes a namespace refuse pods above the PodSecurity level `restricted`.
+    pub async fn restrict_namespace(&self, name: &str) -> Result<()> {
+        let label = "pod-security.kubernetes.io/enforce=restricted";
+        self.output(&format!("kubectl label namespace {name} {label}")).await.map(drop)
     }
 
-    /// Gives the PodSecurity level `restricted` to the region's namespace.
-    pub async fn restrict_namespace(&self) -> Result<()> {
-        self.run("kubectl label namespace pi pod-security.kubernetes.io/enforce=restricted").await.map(drop)
+    /// Takes `hold` out of the values.
+    pub fn remove_hold(&mut self) -> Result<()> {
+        self.values.as_object_mut().context("the values are a mapping")?.remove("hold");
+        Ok(())
     }
 
     /// Saves the cluster file and the values.
     pub fn save(&self) -> Result<()> {
         let Self { nodes, removed, second_region, sections, .. } = self;
         let example = if second_region.is_some() {
-            guide::block(guide::REGIONS, "toml", 0)?
+            guide::block("Add a region", "gateways = ")?
+        } else if self.argo.is_some() {
+            guide::block("Prepare the repository", "gateways = ")?
         } else {
-            guide::block("Install", "toml", 0)?
+            guide::block("Install", "gateways = ")?
         };
 
         let first_region = format!("nodes = {nodes:?}\nremoved = {removed:?}");
@@ -168,16 +185,41 @@ impl<'a> Site<'a> {
     }
 
     /// Saves the files, and runs a block of the guides.
-    pub async fn follow(&self, heading: &str, index: usize) -> Result<String> {
+    pub async fn follow(&self, heading: &str, text: &str) -> Result<String> {
         self.save()?;
-        self.run(&guide::commands(heading, index)?).await
+        self.run(&guide::block(heading, text)?).await
+    }
+
+    /// Saves the files, and changes the region as its guide says. Returns when that is complete.
+    pub async fn deploy(&self) -> Result<String> {
+        if self.argo.is_none() {
+            return self.follow("Change the region", "deploy").await;
+        }
+
+        let output = self.follow("Change the region by a commit", "deploy").await?;
+        self.run(gitops::AWAIT_HEALTHY).await?;
+        Ok(output)
+    }
+
+    /// Starts commands, and shows them.
+    pub fn start(&self, commands: &str) -> Result<Background> {
+        commands.lines().for_each(|line| println!("$ {line}"));
+        Background::start(self.shell(commands)?)
     }
 
     /// Runs commands that must succeed, and shows them with their output.
     pub async fn run(&self, commands: &str) -> Result<String> {
-        commands.lines().for_each(|line| println!("$ {line}"));
-        let output = self.output(commands).await?;
-        print!("{output}");
+        let (status, output) = self.start(commands)?.finish().await?;
+        ensure!(status.success(), "{status} of\n{commands}");
+        Ok(output)
+    }
+
+    /// Saves the files, and runs commands that must fail and print `cause`. Returns their output.
+    pub async fn refused(&self, commands: &str, cause: &str) -> Result<String> {
+        self.save()?;
+        let (status, output) = self.start(commands)?.finish().await?;
+        ensure!(!status.success(), "the command has succeeded");
+        ensure!(output.contains(cause), "the refusal lacks {cause:?}");
         Ok(output)
     }
 
@@ -190,21 +232,18 @@ impl<'a> Site<'a> {
         Ok(output)
     }
 
-    /// Runs one command until `event` is complete, and then sends it SIGTERM. It must fail.
+    /// Saves the files, runs one command until `event` is complete, and then sends it SIGTERM. It must fail.
     pub async fn interrupt(
         &self,
         command: &str,
         event: impl Future<Output = Result<String>>,
     ) -> Result<String> {
-        println!("$ {command}");
-        let log = self.dir.path().join("interrupted.log");
-        let mut process = self.shell(&format!("exec {command}"))?.stdout(fs::File::create(&log)?).spawn()?;
+        self.save()?;
+        let process = self.start(&format!("exec {command}"))?;
         let happened = event.await;
-        self.output(&format!("kill {}", process.id())).await?;
-        let status = tokio::task::spawn_blocking(move || process.wait()).await??;
+        process.terminate()?;
 
-        let output = fs::read_to_string(log)?;
-        print!("{output}");
+        let (status, output) = process.finish().await?;
         happened?;
         ensure!(!status.success(), "the command has succeeded");
         Ok(output)
@@ -212,29 +251,29 @@ impl<'a> Site<'a> {
 
     fn shell(&self, commands: &str) -> Result<Command> {
         let mut bash = Command::new("bash");
-        let script = format!("exec 2>&1\n{}{commands}", self.definitions()?);
+        let commands = commands.replace(PACKAGED_CHART, &self.chart().display().to_string());
+        let script = format!("exec 2>&1\n{}{commands}", gitops::FUNCTIONS);
         bash.args(["-e", "-o", "pipefail", "-c", &script]);
         bash.current_dir(self.dir.path()).env_clear().envs(self.environment()?).stdin(Stdio::null());
         Ok(bash)
     }
 
-    /// The variables and functions of the operator's shell.
-    fn definitions(&self) -> Result<String> {
-        let of_gitops = if self.argo.is_some() { gitops::definitions()? } else { String::new() };
-        Ok(guide::definitions()? + &of_gitops)
+    fn chart(&self) -> PathBuf {
+        self.prefix.path().join(PACKAGED_CHART.trim_start_matches("/usr/"))
     }
 
     fn environment(&self) -> Result<[(&str, String); 5]> {
         let text = |path: &Path| path.display().to_string();
         let mut path = Vec::from_iter(std::env::var("PI_HELM_BIN").ok());
-        path.extend([&*self.release.programs, &KubeCluster::clients(), &ObjectStore::rclone_dir()].map(text));
+        let programs = self.prefix.path().join("bin");
+        path.extend([&*programs, &KubeCluster::clients(), &ObjectStore::rclone_dir()].map(text));
         path.push(std::env::var("PATH")?);
         Ok([
             ("PATH", path.join(":")),
             ("HOME", text(self.dir.path())),
             ("KUBECONFIG", text(&self.cluster.control_plane.kubeconfig())),
             ("PI_CONFIG", text(&self.dir.path().join("config"))),
-            ("CHART", text(&self.release.deploy.join("helm/pi-secrets"))),
+            ("CHART", text(&self.chart())),
         ])
     }
 
@@ -320,7 +359,7 @@ impl<'a> Site<'a> {
     /// The state of the pods, for a failure.
     pub async fn describe(&self) -> String {
         let commands = "set +e; kubectl get pods,jobs,pvc -A; kubectl events -A --types=Warning | tail -20
-            for NS in pi pi-eu; do pi_kubectl logs -l app --all-containers --prefix --tail=4; done
+            for NS in pi pi-eu; do kubectl -n $NS logs -l app --all-containers --prefix --tail=4; done
             pi cluster status --all-regions; true";
         self.output(commands).await.unwrap_or_else(|error| error.to_string())
     }
@@ -329,7 +368,7 @@ impl<'a> Site<'a> {
     pub async fn hand_over(&self) -> Result<()> {
         let file = self.dir.path().join("env");
         let exports = self.environment()?.map(|(name, value)| format!("export {name}={value:?}\n"));
-        fs::write(&file, exports.concat() + &self.definitions()? + "cd\n")?;
+        fs::write(&file, exports.concat() + gitops::FUNCTIONS + "cd\n")?;
         println!(
             "The cluster runs until you delete {file:?}. For a shell:\n  \
              nsenter --all --target $(pgrep --newest --exact pi-chart) bash --rcfile {file:?}"

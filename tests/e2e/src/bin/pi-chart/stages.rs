@@ -6,81 +6,98 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::restores::RESTORE;
-use crate::site::Site;
-use crate::{backups, failures, gitops, guide, previous, regions, restores};
+use crate::site::{DEPLOY, Site};
+use crate::{backups, by_hand, failures, gitops, guide, keys, kills, kms, previous, regions, restores};
 
-/// In the order of a full run with Helm. After the last one, Helm no longer knows the region.
-pub const STAGES: [&str; 24] = [
-    "install",
-    "trial",
-    "previous",
-    "upgrade",
-    "outage",
+/// The stages that share a cluster, in the order of a full run. The first one installs the region.
+pub const SERIES: [&[&str]; 6] = [
+    &[
+        "install",
+        "upgrade",
+        "killed",
+        "outage",
+        "bucket",
+        "retained",
+        "public",
+        "broken",
+        "scale",
+        "regions",
+        "abandoned",
+        "atomic",
+        "refused",
+        "volume",
+        "issuers",
+        "audit",
+        "renew",
+        "back",
+        "seal",
+        "reinstall",
+        "restore",
+        "recover",
+        "rewind",
+        "cancel",
+        "resumed",
+        "another",
+        "older",
+    ],
+    &[
+        "argo",
+        "restart",
+        "replace",
+        "policy",
+        "waiting",
+        "recover",
+        "rewind",
+        "cancel",
+        "revert",
+        "recreate",
+        "namespace",
+        "retained",
+    ],
+    &["trial", "killed", "abandoned", "atomic", "refused", "resumed"],
+    &["kms", "evict", "rewind"],
+    &["plain", "steps-0.13", "steps-0.12", "template"],
+    &["previous"],
+];
+
+/// The stages in which the region stops serving, so that the load runs only before them.
+const WITH_DOWNTIME: [&str; 15] = [
     "bucket",
     "retained",
-    "public",
-    "broken",
-    "scale",
-    "regions",
-    "abandoned",
-    "atomic",
-    "refused",
-    "volume",
-    "issuers",
-    "renew",
-    "seal",
     "reinstall",
     "restore",
     "recover",
     "rewind",
     "cancel",
+    "resumed",
+    "another",
+    "older",
+    "recreate",
+    "namespace",
+    "steps-0.13",
+    "steps-0.12",
     "template",
 ];
 
-/// In the order of a full run under Argo CD.
-pub const ARGO_STAGES: [&str; 11] = [
-    "argo",
-    "restart",
-    "replace",
-    "policy",
-    "waiting",
-    "recover",
-    "rewind",
-    "cancel",
-    "revert",
-    "namespace",
-    "retained",
-];
-
-/// The stages that install the region. A run has only the first one that is chosen.
-pub const INSTALLATIONS: [&str; 4] = ["install", "trial", "previous", "argo"];
-
-/// The stages in which the region stops serving, so that the load runs only before them.
-const WITH_DOWNTIME: [&str; 9] =
-    ["bucket", "retained", "reinstall", "restore", "recover", "rewind", "cancel", "namespace", "template"];
-
-/// The heading of the ordinary upgrade.
-pub const CHANGE: &str = "Change the region";
-const RENDERED: &str = "Without a Helm release";
-const PUBLIC: &str = "Use a public certificate";
-const ROTATE: &str = "Rotate the key";
+/// The heading of the section that removes a region.
+pub const UNINSTALL: &str = "Uninstall";
 /// The last line of a successful Job `pi-rollout`.
 pub const ROLLED_OUT: &str = "is rolled out";
 /// Where a pod has its unique id.
 pub const UID: &str = "/metadata/uid";
 const IMAGE: &str = "/spec/containers/0/image";
+/// Lists the pods of all servers.
+pub const NODES_AND_GATEWAYS: &str = "kubectl get pods -n pi -l 'app in (pi-region, pi-gateway)'";
 /// Long enough for a Job that would wrongly restart another pod to do so.
 pub const OBSERVE_FOR: Duration = Duration::from_secs(20);
 
-/// Runs a stage, and checks that no write of any stage so far is lost.
+/// Runs a stage, and reads back every payload that any stage so far has written.
 pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
-    if INSTALLATIONS.contains(&name) {
-        install(name, site).await?;
-        return if name == "previous" { previous::upgrade(site).await } else { Ok(()) };
+    if SERIES.iter().any(|series| series[0] == name) {
+        return install(name, site).await;
     }
     if name == "public" {
-        trust_a_public_ca(site).await?;
+        keys::trust_a_public_ca(site).await?;
     }
 
     let load = site.start_load().await?;
@@ -100,8 +117,9 @@ pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
 async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
     match name {
         "upgrade" => upgrade_and_roll_back(site).await,
+        "killed" => kills::kill_a_deployment(site).await,
         "outage" => backups::outlast_an_outage(site).await,
-        "public" => upgrade_with_a_public_certificate(site).await,
+        "public" => keys::upgrade_with_a_public_certificate(site).await,
         "broken" => roll_back_a_broken_release(site).await,
         "scale" => grow_and_shrink(site).await,
         "regions" => regions::add_and_remove_a_region(site).await,
@@ -110,8 +128,11 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
         "refused" => failures::refuse_upgrades(site).await,
         "volume" => replace_a_lost_volume(site).await,
         "issuers" => trust_issuers(site).await,
-        "renew" => renew_certificates(site).await,
-        "seal" => rotate_the_seal_key(site).await,
+        "audit" => read_the_audit_trails(site).await,
+        "renew" => keys::renew_certificates(site).await,
+        "back" => keys::take_a_step_back(site).await,
+        "seal" => keys::rotate_the_seal_key(site).await,
+        "evict" => kms::evict_while_the_kms_refuses(site).await,
         "restart" => gitops::restart_the_nodes(site).await,
         "replace" => gitops::replace_a_node(site).await,
         "policy" => gitops::keep_the_policy(site).await,
@@ -130,88 +151,92 @@ async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
         "recover" => restores::recover_from_one_volume(site).await,
         "rewind" => restores::replace_wrong_data(site).await,
         "cancel" => restores::abandon_a_restore(site).await,
+        "resumed" => restores::kill_after_each_step(site).await,
+        "another" => restores::continue_with_another_backup(site).await,
+        "older" => restores::restore_with_older_keys(site).await,
+        "recreate" => gitops::create_the_application_at_an_earlier_commit(site).await,
         "namespace" => gitops::lose_the_namespace_and_restore(site).await,
-        "template" => apply_the_rendered_chart(site).await,
+        "steps-0.13" => by_hand::restore_as_in_0_13(site).await,
+        "steps-0.12" => by_hand::restore_as_in_0_12(site).await,
+        "template" => by_hand::apply_the_rendered_chart(site).await,
         _ => bail!("unknown stage"),
     }
 }
 
 async fn install(name: &str, site: &mut Site<'_>) -> Result<()> {
-    let is_trial = name == "trial";
-    site.values["node"]["ownMachine"] = is_trial.into();
-    if name == "argo" {
-        gitops::install(site).await?;
-    } else {
-        site.create_namespace("pi").await?;
-        site.follow("Install", 1).await?;
+    match name {
+        "argo" => gitops::install(site).await?,
+        "trial" => install_a_trial(site).await?,
+        "kms" => kms::install(site).await?,
+        "plain" => by_hand::install(site).await?,
+        "previous" => by_hand::install_as_in_0_13(site).await?,
+        _ => drop(site.follow("Install", "--new").await?),
     }
-
-    if is_trial {
-        let running =
-            "kubectl get pods -n pi -l app=pi-region --field-selector status.phase=Running -o name | wc -l";
-        site.await_output(running, "1").await?;
-        site.values["node"]["ownMachine"] = false.into();
-        site.follow("Try it on one machine", 0).await?;
-        site.await_output(running, "3").await?;
-    }
-    site.follow("Install", 2).await?;
+    site.restrict_namespace("pi").await?;
+    site.follow("Install", "cluster form").await?;
     site.await_rollout(ROLLED_OUT).await?;
-    site.await_output("pi --config acme.yaml secret list", "regcred").await.map(drop)
+    site.await_output("pi --config acme.yaml secret get regcred --reveal", "not-a-real-password").await?;
+
+    match name {
+        "plain" => by_hand::restore(site).await,
+        "previous" => previous::upgrade(site).await,
+        _ => Ok(()),
+    }
+}
+
+/// The operator learns only after the installation that the nodes must share the one machine.
+async fn install_a_trial(site: &mut Site<'_>) -> Result<()> {
+    let running =
+        "kubectl get pods -n pi -l app=pi-region --field-selector status.phase=Running -o name | wc -l";
+    site.values["node"]["ownMachine"] = true.into();
+    site.follow("Install", "--new").await?;
+    site.await_output(running, "1").await?;
+
+    site.values["node"]["ownMachine"] = false.into();
+    site.deploy().await?;
+    site.await_output(running, "3").await.map(drop)
 }
 
 async fn upgrade_and_roll_back(site: &mut Site<'_>) -> Result<()> {
+    check_nothing_restarts(site).await?;
+
     let old = site.values["image"].clone();
     let revision = current_revision(site).await?;
     let new = site.use_new_image()?.into();
-    site.values["gateway"]["image"] = old.clone();
-    site.follow(CHANGE, 0).await?;
-    check_rolled(site, &new).await?;
-    let gateway = site.output("kubectl get deployment pi-gateway -n pi -o jsonpath='{..image}'").await?;
-    ensure!(gateway == old, "the gateway was upgraded before the nodes: {gateway}");
+    check_order(&site.deploy().await?)?;
+    check_upgraded(site, &new).await?;
 
     site.values["image"] = old.clone();
-    site.values["gateway"]["image"] = "".into();
     roll_back(site, &revision).await?;
-    check_rolled(site, &old).await?;
+    check_order(&site.await_rollout(ROLLED_OUT).await?)?;
+    check_images(site, &old).await?;
 
     // A second run must not return to the new image.
     roll_back(site, &revision).await?;
     site.await_rollout(ROLLED_OUT).await?;
-    let images = site.pods(IMAGE).await?;
-    ensure!(images.values().all(|it| *it == old), "expected {old}: {images:?}");
+    check_images(site, &old).await
+}
+
+/// Deploys unchanged files, after which the same nodes and gateways must run.
+pub async fn check_nothing_restarts(site: &Site<'_>) -> Result<()> {
+    let servers = format!("{NODES_AND_GATEWAYS} -o jsonpath='{{.items[*].metadata.uid}} {{..restartCount}}'");
+    site.await_one_gateway().await?;
+    let before = site.output(&servers).await?;
+    site.deploy().await?;
+    ensure!(site.output(&servers).await? == before, "unchanged files have restarted a server");
     Ok(())
 }
 
-/// Gets a certificate from another CA, which `pi` and all later loads trust.
-async fn trust_a_public_ca(site: &mut Site<'_>) -> Result<()> {
-    let issue = "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90'
-        $new -keyout public-ca.key -out public-ca.crt -subj /CN=public
-        $new -keyout keys/user.key -out user.crt -subj /CN=pi -CA public-ca.crt -CAkey public-ca.key \
-            -addext subjectAltName=DNS:pi.example.com -addext basicConstraints=CA:FALSE";
-    site.run(issue).await?;
-    site.trusted = "trusted.crt";
-    site.follow(PUBLIC, 0).await.map(drop)
-}
+/// Checks that all servers have `image`, and that the gateway has got it after the last node.
+pub async fn check_upgraded(site: &Site<'_>, image: &Value) -> Result<()> {
+    check_images(site, image).await?;
 
-async fn upgrade_with_a_public_certificate(site: &mut Site<'_>) -> Result<()> {
-    let sections = site.sections.clone();
-    site.sections += &guide::block(PUBLIC, "toml", 0)?;
-    change_gateways(site).await?;
-
-    let image = site.use_new_image()?.into();
-    change_gateways(site).await?;
-    check_rolled(site, &image).await?;
-    site.follow(PUBLIC, 2).await?;
-
-    // The writers of earlier stages trust only the cluster's CA.
-    site.sections = sections;
-    change_gateways(site).await
-}
-
-/// Changes the region, and waits until the earlier gateway has stopped.
-async fn change_gateways(site: &Site<'_>) -> Result<()> {
-    site.follow(CHANGE, 0).await?;
-    site.await_one_gateway().await
+    let newest = "--sort-by=.metadata.creationTimestamp -o jsonpath='{.items[-1].spec.containers[0].image} \
+                  {.items[-1].metadata.labels.app} {.items[-1].status.containerStatuses[0].ready}'";
+    let newest = site.output(&format!("{NODES_AND_GATEWAYS} {newest}")).await?;
+    let image = image.as_str().unwrap_or_default();
+    ensure!(newest == format!("{image} pi-gateway true"), "the newest pod is no ready gateway: {newest}");
+    Ok(())
 }
 
 async fn current_revision(site: &Site<'_>) -> Result<String> {
@@ -222,16 +247,19 @@ async fn current_revision(site: &Site<'_>) -> Result<String> {
 
 async fn roll_back(site: &Site<'_>, revision: &str) -> Result<()> {
     site.save()?;
-    site.run(&guide::commands("Roll back", 0)?.replace("REVISION", revision)).await.map(drop)
+    site.run(&guide::block("Roll back", "REVISION")?.replace("REVISION", revision)).await.map(drop)
 }
 
-/// Checks that the Job has drained and restarted each node once, and the leader last.
-pub async fn check_rolled(site: &Site<'_>, image: &Value) -> Result<()> {
-    let log = site.await_rollout(ROLLED_OUT).await?;
-    let drains: Vec<_> =
-        log.lines().filter(|line| line.starts_with("node/") && line.contains("drained")).collect();
+/// Checks in the Job's log that it has drained each node once, and the leader last.
+pub fn check_order(log: &str) -> Result<()> {
+    let drains =
+        Vec::from_iter(log.lines().filter(|line| line.contains("node/") && line.contains("drained")));
     ensure!(drains.len() == 3 && !drains[..2].concat().contains("as the leader"), "wrong order: {drains:?}");
+    Ok(())
+}
 
+/// Checks that exactly three nodes have pods, all with `image`.
+pub async fn check_images(site: &Site<'_>, image: &Value) -> Result<()> {
     let images = site.pods(IMAGE).await?;
     ensure!(images.len() == 3 && images.values().all(|it| it == image), "expected {image}: {images:?}");
     Ok(())
@@ -240,9 +268,12 @@ pub async fn check_rolled(site: &Site<'_>, image: &Value) -> Result<()> {
 async fn roll_back_a_broken_release(site: &mut Site<'_>) -> Result<()> {
     let (before, revision) = (site.pods(UID).await?, current_revision(site).await?);
     site.values["node"]["env"] = json!([{"name": "PI_REGION_RAFT__HEARTBEAT_MS", "value": "never"}]);
-    follow_without_waiting(site, CHANGE, 0).await?;
-    site.await_output("kubectl get pods -n pi -l app=pi-region", "CrashLoopBackOff").await?;
-    tokio::time::sleep(OBSERVE_FOR).await;
+    let crashes = site.await_output("kubectl get pods -n pi -l app=pi-region", "CrashLoopBackOff");
+    site.interrupt(DEPLOY, crashes).await?;
+
+    let failure = site.refused(&format!("{DEPLOY} --wait {}s", OBSERVE_FOR.as_secs()), "pi-node-").await?;
+    let broken = restarted(site, &before).await?;
+    ensure!(broken.iter().all(|pod| failure.contains(pod)), "the failure does not name {broken:?}");
 
     site.values["node"]["env"] = json!([]);
     roll_back(site, &revision).await?;
@@ -255,29 +286,26 @@ async fn roll_back_a_broken_release(site: &mut Site<'_>) -> Result<()> {
 async fn grow_and_shrink(site: &mut Site<'_>) -> Result<()> {
     let before = site.pods(UID).await?;
     let first = site.change_nodes(&[], 2);
-    site.follow(CHANGE, 0).await?;
-    site.await_rollout(ROLLED_OUT).await?;
+    site.deploy().await?;
     site.await_output("pi cluster status || true", "survives the failure of 2 nodes").await?;
     check_rollback_is_refused(site, "is a member, but the file does not list it").await?;
 
     site.change_nodes(&[first, first + 1], 0);
-    site.follow(CHANGE, 0).await?;
-    site.await_rollout(ROLLED_OUT).await?;
+    site.deploy().await?;
     site.await_output("kubectl get pods -n pi -l app=pi-region -o name | wc -l", "3").await?;
     ensure!(site.pods(UID).await? == before, "a change of members restarted a node");
     check_rollback_is_refused(site, "its id was used before").await
 }
 
 /// Rolls back to the release before the last successful one.
-async fn check_rollback_is_refused(site: &Site<'_>, cause: &str) -> Result<()> {
+pub async fn check_rollback_is_refused(site: &Site<'_>, cause: &str) -> Result<()> {
     let before = site.pods(UID).await?;
     let history: Vec<Value> = serde_json::from_str(&site.output("helm history pi -n pi -o json").await?)?;
     let earlier =
         history.iter().rfind(|release| release["status"] == "superseded").context("no earlier release")?;
 
-    let output = site.run(&format!("! helm rollback pi {} -n pi", earlier["revision"])).await?;
-    ensure!(output.contains(cause), "the refusal lacks {cause:?}");
-    site.follow("Roll back", 1).await?;
+    site.refused(&format!("helm rollback pi {} -n pi", earlier["revision"]), cause).await?;
+    site.follow("Roll back", "pending-upgrade").await?;
     ensure!(site.pods(UID).await? == before, "a refused rollback changed the pods");
     site.verify().await
 }
@@ -290,29 +318,27 @@ async fn replace_a_lost_volume(site: &mut Site<'_>) -> Result<()> {
     // The node is less than a day old, so it formats its new volume. Its peers refuse that.
     site.await_output("pi cluster status || true", "DATA_LOST").await?;
     site.use_new_image()?;
-    follow_without_waiting(site, CHANGE, 0).await?;
-    site.await_rollout(&format!("node {lost} has the alarm")).await?;
+    site.interrupt(DEPLOY, site.await_rollout(&format!("node {lost} has the alarm"))).await?;
     tokio::time::sleep(OBSERVE_FOR).await;
     ensure!(restarted(site, &before).await? == [pod], "an upgrade stopped a second node");
 
     site.change_nodes(&[lost], 1);
-    site.follow(CHANGE, 0).await?;
-    site.await_rollout(ROLLED_OUT).await?;
-    let deleted = site.run(&guide::commands(CHANGE, 2)?.replace("=2", &format!("={lost}"))).await?;
+    site.deploy().await?;
+    let delete = guide::block("Change the region", "delete pvc")?;
+    let deleted = site.run(&delete.replace("=2", &format!("={lost}"))).await?;
     ensure!(deleted.lines().count() == 2, "expected one volume and one Secret");
     Ok(())
 }
 
 async fn trust_issuers(site: &mut Site<'_>) -> Result<()> {
-    site.follow("Issuers", 0).await?;
+    site.follow("Issuers", "serviceaccount").await?;
     site.run("kubectl get --raw /openid/v1/jwks >jwks.json").await?;
-    let own = guide::block("Issuers", "toml", 0)?;
+    let own = guide::block("Issuers", "token_file")?;
     site.sections +=
         &own.replace("https://kubernetes.default.svc.cluster.local", site.cluster.control_plane.url());
     site.sections += "[[regions.us-central1.issuers]]\nname = 'copied'\nkind = 'kubernetes'\n\
                       url = 'https://copied.invalid'\nkeys_file = 'jwks.json'\n";
-    site.follow(CHANGE, 0).await?;
-    site.await_rollout(ROLLED_OUT).await?;
+    site.deploy().await?;
 
     let status = site.run("pi get issuers; pi cluster status || true").await?;
     ensure!(status.contains("copied") && !status.contains("ISSUER"), "a node lacks an issuer's keys");
@@ -326,95 +352,30 @@ async fn trust_issuers(site: &mut Site<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn renew_certificates(site: &Site<'_>) -> Result<()> {
-    let before = site.pods(UID).await?;
-    site.run("pi-region generate cluster.toml --renew").await?;
-    site.follow(CHANGE, 0).await?;
+async fn read_the_audit_trails(site: &Site<'_>) -> Result<()> {
+    let ids = Vec::from_iter(site.nodes.iter().map(u64::to_string)).join(" ");
+    let audit_on = guide::block("Reach the nodes' trails", "kubectl")?;
+    let audit_on = audit_on.replace("1 2 3", &ids).replace("CONTEXT", "$(kubectl config current-context)");
+    site.output("pi --config acme.yaml secret get regcred --reveal").await?;
 
-    let servers = site.output("kubectl get pods -n pi -l 'app in (pi-region, pi-gateway)' -o name").await?;
-    ensure!(servers.lines().count() == 4, "expected three nodes and a gateway: {servers}");
-    for pod in servers.lines() {
-        site.await_output(&format!("kubectl logs -n pi {pod}"), "reloaded the TLS certificates").await?;
-    }
-    ensure!(site.pods(UID).await? == before, "a renewal restarted a node");
-    Ok(())
-}
+    site.run(&format!("{audit_on}{}", guide::block("Verify it", "$node verify")?)).await?;
 
-async fn rotate_the_seal_key(site: &Site<'_>) -> Result<()> {
-    // The guide's blocks are for machines. It tells Helm's users to make these two changes.
-    let steps = guide::commands(ROTATE, 0)? + &guide::commands(ROTATE, 1)?;
-    let steps = steps.replace("pi cluster deploy -f cluster.toml", "roll_out");
-    site.save()?;
-    site.run(&steps.replace("cluster.toml", "cluster.toml -r $REGION")).await?;
-
-    check_rollback_is_refused(site, "would bring back the retired seal key").await?;
-
-    let secrets = site.run("kubectl get secrets -n pi -o name").await?;
-    ensure!(secrets.matches("pi-seal-").count() == 4, "an earlier seal key is gone");
-    Ok(())
+    // The guide's loop fails if the last node has no such record.
+    let search = guide::block("Find out who read a secret", "audit_on")?;
+    site.await_output(&format!("set +e\n{audit_on}{search}true"), "tenant:acme/").await.map(drop)
 }
 
 async fn uninstall_and_reinstall(site: &Site<'_>) -> Result<()> {
     uninstall(site).await?;
-    site.follow("Uninstall", 2).await?;
-    site.await_rollout(ROLLED_OUT).await.map(drop)
-}
-
-async fn apply_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
-    uninstall(site).await?;
-    site.follow(RENDERED, 0).await?;
-    site.await_rollout(ROLLED_OUT).await?;
-
-    let load = site.start_load().await?;
-    let image = site.use_new_image()?;
-    site.change_nodes(&[site.nodes[0]], 1);
-    site.save()?;
-    site.run("pi-region generate cluster.toml; kubectl apply --server-side -f us-central1/secrets.yaml")
-        .await?;
-    site.follow(RENDERED, 0).await?;
-    site.await_rollout(ROLLED_OUT).await?;
-
-    let images = site.pods(IMAGE).await?;
-    ensure!(images.len() == 3 && images.values().all(|it| *it == *image), "expected {image}: {images:?}");
-
-    site.values["backup"] = json!({"enabled": false});
-    site.follow(RENDERED, 0).await?;
-    let left = site.output("kubectl get cronjobs,serviceaccounts -n pi -o name").await?;
-    ensure!(!left.contains("pi-backup"), "backups are off, but kubectl has not pruned all of {left}");
-    site.await_rollout(ROLLED_OUT).await?;
-    site.stop_load(load).await?;
-    restore_with_the_rendered_chart(site).await
-}
-
-/// Without a hook, only kubectl's pruning stops the old nodes.
-async fn restore_with_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
-    site.follow("Take a backup", 0).await?;
-    let old = site.nodes.clone();
-    let held = site.change_nodes(&old, 3);
-    site.values["hold"] = json!([held]);
-    site.follow(RESTORE, 1).await?;
-    site.follow(RENDERED, 0).await?;
-    restores::await_held_pod(site, held, &old).await?;
-    restores::restore_onto(site, held).await?;
-
-    site.values["hold"] = json!([]);
-    site.follow(RENDERED, 0).await?;
-    site.await_rollout(ROLLED_OUT).await.map(drop)
+    site.follow(UNINSTALL, "deploy").await.map(drop)
 }
 
 /// Follows the guide, and checks that no node is left.
 pub async fn uninstall(site: &Site<'_>) -> Result<()> {
-    site.follow("Uninstall", 0).await?;
+    site.follow(UNINSTALL, "uninstall").await?;
     let pods = site.pods(UID).await?;
     ensure!(pods.is_empty(), "nodes run after the release is uninstalled: {pods:?}");
     Ok(())
-}
-
-/// Runs a block of the guides with a `roll_out` that does not wait for pods and Jobs.
-pub async fn follow_without_waiting(site: &Site<'_>, heading: &str, index: usize) -> Result<()> {
-    site.save()?;
-    let definitions = guide::definitions()?.replace(" --wait --wait-for-jobs", "");
-    site.run(&(definitions + &guide::commands(heading, index)?)).await.map(drop)
 }
 
 /// The pods that are not those of `before`.
