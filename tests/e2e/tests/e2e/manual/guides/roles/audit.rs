@@ -4,16 +4,29 @@ use pi_e2e::{PATIENCE, US, assert_has};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixListener;
 
-use super::block::Reader::{RootOnOneHost, User};
+use super::block::Reader::{Anyone, User};
 use super::block::{blocks, text_of};
-use super::site::Site;
+use super::site::{Site, write_executable};
 
 pub const PAGE: &str = "docs/operating/audit.md";
 
 pub async fn follow(site: &mut Site) {
+    reach_the_trails(site);
     find_a_reader(site);
     forward(site).await;
     verify(site);
+}
+
+/// Defines `audit_on` in the readers' shell, where the guide to credentials uses it too.
+fn reach_the_trails(site: &mut Site) {
+    // The test logs in as root, on machines that have no rules for the real `sudo`.
+    write_executable(&site.machines.cluster.root(0).join("bin/sudo"), "#!/bin/sh\nexec \"$@\"\n");
+
+    let [over_ssh, _] = blocks(PAGE, "Reach the nodes' trails");
+    let hosts = [1, 2].map(|machine| site.machines.cluster.host(machine)).join(" ");
+    let over_ssh = over_ssh.with("10.0.0.1 10.0.0.2 10.0.0.3", &hosts);
+    site.must_run(&Anyone, &over_ssh.step.commands);
+    site.count_as_followed(&over_ssh);
 }
 
 fn find_a_reader(site: &mut Site) {
@@ -42,15 +55,15 @@ async fn forward(site: &mut Site) {
 /// The region has only one node, which therefore also supplies the heads.
 fn verify(site: &mut Site) {
     let [verify_chain, verify_copy] = blocks(PAGE, "Verify it");
-    site.follow(&verify_chain);
+    assert_eq!(site.follow(&verify_chain).matches(": whole: ").count(), 2);
 
-    let heads = "pi-region audit heads --config /etc/pi-region.toml";
-    site.await_output(&RootOnOneHost, heads, |printed| !printed.is_empty());
-    site.must_run(&RootOnOneHost, "cp -r /var/lib/pi-region/audit /var/copy");
-    let verify_copy = verify_copy.with("/mnt/copy", "/var/copy");
-    site.follow(&verify_copy);
+    let host = site.machines.cluster.host(1);
+    let anchors_a_later_record = format!("audit_on {host} heads | jq -e '.seq > 1'");
+    site.await_output(&Anyone, &anchors_a_later_record, |printed| printed.contains("true"));
+    let verify_copy = verify_copy.with("10.0.0.1 other=10.0.0.2", &format!("{host} other={host}"));
+    assert_has(&site.follow(&verify_copy), &["match the checkpoint hash"]);
 
     // The start of a trail is a valid chain, so only the heads show that its end is missing.
-    site.must_run(&RootOnOneHost, "cd /var/copy; set -- audit-*.jsonl; sed -i '2,$d' $1; rm -f ${@:2}");
-    site.must_fail(&RootOnOneHost, &verify_copy.step.commands);
+    site.must_run(&Anyone, "sed -i '2,$d' copy/*; pi-region audit verify --dir copy");
+    site.must_fail(&Anyone, verify_copy.step.commands.lines().last().unwrap());
 }

@@ -4,7 +4,7 @@ use pi_e2e::{EU, US, assert_has};
 use serde_json::Value;
 
 use super::block::Reader::{self, Anyone, Operator, RootOnEachHost};
-use super::block::blocks;
+use super::block::{Block, blocks};
 use super::site::{Choice, Site};
 
 pub const PAGE: &str = "docs/operating/api-credentials.md";
@@ -15,6 +15,15 @@ const GLOBEX: &str = "
 pi credential create dave --tenant globex --role write -r us-central1 --output dave.yaml
 for name in kept gone; do store theirs $name -n team --config dave.yaml; done
 pi --config dave.yaml secret delete gone -n team";
+
+/// Alice has created `laptop` with the team's credential. The operator Dana has created a second
+/// operator, and `debug` with that one.
+const SECOND_CREDENTIALS: &str = "
+pi credential create terraform --tenant acme --role manage,pull --output terraform.yaml
+pi --config terraform.yaml credential create laptop --tenant acme --role pull --output laptop.yaml
+pi credential create dana --operator --output dana.yaml
+pi --config dana.yaml credential create desktop --operator --output desktop.yaml
+pi --config desktop.yaml credential create debug --tenant acme --role pull --output debug.yaml";
 
 pub fn follow(site: &mut Site) {
     create_and_copy(site);
@@ -90,24 +99,41 @@ fn replace_a_leaked_key(site: &mut Site) {
 }
 
 fn let_alice_leave(site: &mut Site) {
+    site.must_run(&Operator, SECOND_CREDENTIALS);
     site.must_run(&Anyone, "store hers alice-logins --config alice.yaml");
     let [disable, search, disable_found, list, delete] = blocks(PAGE, "When a person leaves");
     site.follow(&disable);
     assert_disabled(site, "alice");
+    assert_disabled(site, "terraform");
 
-    // Each region has recorded that Alice created `deploy`.
-    let created = access_key(site, "deploy");
-    let key_in = |line| serde_json::from_str::<Value>(line).unwrap()["resource"]["credential"].clone();
-    let records = site.follow(&search);
-    assert_eq!(Vec::from_iter(records.lines().map(key_in)), [created.as_str(); 2]);
-    site.follow(&disable_found.with("ACCESS_KEY", &created));
-    assert_disabled(site, "deploy");
+    let hers = assert_finds(site, &search, &["deploy", "laptop"]);
+
+    // The search for Dana finds an operator, and is repeated for that one.
+    let search = search.with("tenant:acme/alice|tenant:acme/terraform", "operator:dana");
+    assert_finds(site, &search, &["desktop"]);
+    let danas = assert_finds(site, &search.with("operator:dana", "operator:desktop"), &["debug"]);
+    site.must_run(&Operator, "pi credential disable dana desktop");
+
+    site.follow(&disable_found.with("ACCESS_KEY", &format!("{hers} {danas}")));
+    for holder in ["deploy", "laptop", "debug"] {
+        assert_disabled(site, holder);
+    }
 
     assert_has(&site.follow(&list), &["alice-logins"]);
     site.follow(&delete);
     for verb in ["get", "rollback"] {
         site.must_fail(&Reader::admin(), &format!("pi secret {verb} alice-logins -r {US}"));
     }
+}
+
+/// Asserts that each region's trail has the creation of these credentials, and of no others.
+/// Returns their access keys.
+fn assert_finds(site: &mut Site, search: &Block, holders: &[&str]) -> String {
+    let keys = Vec::from_iter(holders.iter().map(|holder| access_key(site, holder)));
+    let key_in = |line| serde_json::from_str::<Value>(line).unwrap()["resource"]["credential"].clone();
+    let records = site.follow(search);
+    assert_eq!(Vec::from_iter(records.lines().map(key_in)), [&keys[..]; 2].concat());
+    keys.join(" ")
 }
 
 fn remove_a_tenant(site: &mut Site) {
