@@ -1,12 +1,14 @@
-//! Rotates the sealing key under load and node failures, and after the loss of a KMS key.
+//! Rotates the sealing key under load and node failures, and after the loss of a KMS key. Checks
+//! which nodes are ready meanwhile.
 
 use std::fs;
 
-use pi_dev::Role;
+use pi_dev::{Process, Role};
 use pi_e2e::command::{program, succeed};
 use pi_e2e::generated::{Generated, THREE_NODES};
+use pi_e2e::monitoring::{answers, scrape};
 use pi_e2e::status::{alarm, healthy};
-use pi_e2e::{Exit, Load, Pi, TestCluster, US, assert_has, eventually, one_region};
+use pi_e2e::{Exit, Load, Pi, TestCluster, US, assert_has, eventually, one_region, tenant};
 use pi_seal::kms::fake::FakePlugin;
 
 /// Lets a command wait for an election or a busy machine.
@@ -142,4 +144,99 @@ async fn a_replaced_kms_key_stops_restarts_and_the_advice_saves_every_secret() {
     restart(&mut cluster, &[1, 2, 3]).await;
     secret("rollback deleted").await;
     secret("get first second deleted --reveal -o json").await;
+}
+
+/// Starts three nodes with this KMS, and stores a secret.
+async fn with_kms(name: &str, kms: &FakePlugin) -> TestCluster {
+    let seal = format!(
+        "{{ provider = 'kms-v2', endpoint = '{}', poll_ms = 200, poll_failing_ms = 200 }}",
+        kms.endpoint()
+    );
+    let shape = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        spec.region_settings.push(("seal".into(), seal));
+    };
+    let cluster = TestCluster::start(name, shape).await.unwrap();
+    let user = Pi::of(&cluster, &tenant(name)).await.unwrap();
+    user.ok(&["secret", "create", "db", "--docker-username=bob", "--docker-password=pw", PATIENTLY]).await;
+    cluster
+}
+
+async fn restart_node(cluster: &mut TestCluster, node: u64) -> Process {
+    cluster.stop(Role::Region, US, node).await.unwrap();
+    cluster.start(Role::Region, US, node).unwrap();
+    cluster.process(Role::Region, US, node).clone()
+}
+
+/// Waits until the lack of a seed is the only reason why a node is not ready.
+async fn await_unready_for_a_seed(node: &Process) {
+    let is_only_reason = || async {
+        let (status, checks) = scrape(node, "/readyz").await?;
+        (status == 503 && checks.contains("[-] seeds") && checks.matches("[-]").count() == 1).then_some(())
+    };
+    eventually(&format!("{} lacks only a seed", node.name()), is_only_reason).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_seed_is_ready_only_if_no_other_node_has_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let kms = FakePlugin::start(&dir.path().join("kms.sock"));
+    let mut cluster = with_kms("seedless", &kms).await;
+    let pi = Pi::configured(cluster.dir());
+    healthy(&pi, &[1, 2, 3]).await;
+
+    // The key is replaced. A new seed repairs the restarted node.
+    kms.behave(|it| it.key_generation = 1);
+    let one = restart_node(&mut cluster, 1).await;
+    await_unready_for_a_seed(&one).await;
+    answers(cluster.process(Role::Region, US, 2), "/readyz?verbose", 200, "[+] seeds").await;
+    pi.ok(&["cluster", "rotate-key", "-r", US, PATIENTLY]).await;
+    answers(&one, "/readyz?verbose", 200, "[+] payloads open").await;
+    healthy(&pi, &[1, 2, 3]).await;
+
+    // The key is replaced again, and only node 3 keeps the seed.
+    kms.behave(|it| it.key_generation = 2);
+    for node in [1, 2] {
+        await_unready_for_a_seed(&restart_node(&mut cluster, node).await).await;
+    }
+    await_unready_for_a_seed(cluster.process(Role::Region, US, 1)).await;
+
+    // Once node 3 is down, no restart can lose a seed.
+    cluster.kill(Role::Region, US, 3).await.unwrap();
+    for node in [1, 2] {
+        answers(cluster.process(Role::Region, US, node), "/readyz?verbose", 200, "[!] payloads open").await;
+    }
+
+    // The nodes find the repaired key by themselves.
+    kms.behave(|it| it.key_generation = 1);
+    answers(cluster.process(Role::Region, US, 1), "/readyz?verbose", 200, "[+] payloads open").await;
+}
+
+/// How many requests of this kind a node has sent to its KMS.
+async fn kms_requests(node: &Process, operation: &str) -> u64 {
+    let metrics = answers(node, "/metrics", 200, "pi_region_kms_requests_total").await;
+    let label = format!("operation=\"{operation}\"");
+    let is_wanted = |line: &&str| line.starts_with("pi_region_kms_requests_total") && line.contains(&label);
+    metrics
+        .lines()
+        .filter(is_wanted)
+        .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
+        .sum()
+}
+
+/// AWS's plugin stays unhealthy for 30 s after each refusal.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_seed_is_not_retried_while_the_plugin_is_unhealthy() {
+    let dir = tempfile::tempdir().unwrap();
+    let kms = FakePlugin::start(&dir.path().join("kms.sock"));
+    let mut cluster = with_kms("refused-seed", &kms).await;
+
+    kms.behave(|it| (it.key_generation, it.healthz) = (1, "a Decrypt has failed".to_owned()));
+    let node = restart_node(&mut cluster, 1).await;
+    let has_polled_often = || async { (kms_requests(&node, "status").await >= 25).then_some(()) };
+    eventually("the node has polled its plugin 25 times", has_polled_often).await.unwrap();
+    assert_eq!(kms_requests(&node, "unwrap").await, 1);
+
+    kms.behave(|it| (it.key_generation, it.healthz) = (0, "ok".to_owned()));
+    answers(&node, "/readyz?verbose", 200, "[+] payloads open").await;
 }
