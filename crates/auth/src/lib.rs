@@ -8,6 +8,8 @@
 //!
 //! A job or a pod has no key, and sends the token that its platform gives it ([`oidc`]).
 //!
+//! Every program reads certificates and their keys with [`pem`].
+//!
 //! This file handles unsigned tokens ([`InsecurePolicy`]), for development on one machine.
 //!
 //! - **Invariant:** identity comes only from the credential, never from a field of a request.

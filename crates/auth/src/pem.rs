@@ -14,6 +14,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
+const PEM_END: &str = "-----END ";
+
 /// A file has no PEM block of the expected type, or a broken one.
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: contains no valid PEM block of type {label}{hint}")]
@@ -29,24 +31,27 @@ pub struct Missing {
 type Format = (&'static [&'static str], &'static str, &'static str);
 
 /// A container comes before the formats that it can contain.
-const CERTIFICATE_FORMATS: [Format; 5] = [
+const CERTIFICATE_FORMATS: [Format; 6] = [
     (&["\r\x01\x07\x02"], "binary PKCS#7", "pkcs7 -inform der -print_certs -in FILE"),
-    (&["\r\x01\x07\x01"], "binary PKCS#12", "pkcs12 -nokeys -in FILE"),
+    (&["\r\x01\x07\x01"], PKCS12, "pkcs12 -nokeys -in FILE"),
     (&["\x06\x03U\x04"], "binary DER", "x509 -inform der -in FILE"),
     // Windows labels PKCS#7 as a certificate, so this also looks for its identifier in base64.
     (&["BEGIN PKCS7", "KoZIhvcNAQcC"], "PKCS#7", "pkcs7 -print_certs -in FILE"),
     (
-        &["BEGIN TRUSTED CERTIFICATE", "BEGIN X509 CERTIFICATE"],
-        "a TRUSTED CERTIFICATE or X509 CERTIFICATE block",
-        "crl2pkcs7 -nocrl -certfile FILE | openssl pkcs7 -print_certs",
+        &["BEGIN TRUSTED CERT", "BEGIN X509 CERT"],
+        "a TRUSTED CERTIFICATE or X509 CERTIFICATE",
+        ONLY_CERTIFICATES,
     ),
+    (&["Proc-Type: 4,ENCRYPTED"], "joined with a key that has a passphrase", ONLY_CERTIFICATES),
 ];
 const KEY_FORMATS: [Format; 3] = [
-    (&["\r\x01\x07\x01"], "binary PKCS#12", "pkcs12 -nocerts -nodes -in FILE"),
+    (&["\r\x01\x07\x01"], PKCS12, "pkcs12 -nocerts -nodes -in FILE"),
     (&["\x02\x01", "\r\x01\x05"], "binary DER", "pkey -inform der -in FILE"),
     (&["ENCRYPTED"], "encrypted with a passphrase", "pkey -in FILE"),
 ];
-const MISPLACED: &str = "Each `-----BEGIN` and `-----END` needs a line of its own, without indentation";
+const PKCS12: &str = "binary PKCS#12 (an old one also needs the option -legacy)";
+const ONLY_CERTIFICATES: &str = "crl2pkcs7 -nocrl -certfile FILE | openssl pkcs7 -print_certs";
+const MISPLACED: &str = "Each block needs a line `-----BEGIN` and a line `-----END`, without indentation";
 
 /// Converts a file's bytes to text that any PEM parser reads completely. Plain PEM stays as it is.
 pub fn normalize(bytes: &[u8]) -> Zeroizing<String> {
@@ -56,7 +61,7 @@ pub fn normalize(bytes: &[u8]) -> Zeroizing<String> {
 
     let mut text = Zeroizing::new(String::with_capacity(bytes.len() * 2));
     for line in String::from_utf8_lossy(&bytes).split_inclusive(['\n', '\r']) {
-        match line.find(PEM_BEGIN).filter(|_| line.starts_with("-----END ")) {
+        match line.find(PEM_BEGIN).filter(|_| line.starts_with(PEM_END)) {
             Some(at) => text.extend([&line[..at], "\n", &line[at..]]),
             None => text.push_str(line),
         }
@@ -120,10 +125,9 @@ fn format_of(text: &str, formats: &[Format]) -> Option<Format> {
     formats.iter().copied().find(|(marks, ..)| marks.iter().any(|mark| text.contains(mark)))
 }
 
-/// Whether a block is indented or on one line. One that is commented out does not count.
+/// Whether a block is incomplete, indented or on one line. One that is commented out does not count.
 fn has_misplaced_marker(text: &str) -> bool {
     let lines = text.split(['\n', '\r']).filter(|line| !line.trim_start().starts_with('#'));
-    lines
-        .filter(|line| line.contains(PEM_BEGIN))
-        .any(|line| !line.starts_with(PEM_BEGIN) || line.contains("-----END "))
+    let begun = lines.clone().filter(|line| line.starts_with(PEM_BEGIN) && !line.contains(PEM_END));
+    begun.count() != lines.filter(|line| line.contains(PEM_END)).count()
 }

@@ -24,7 +24,7 @@ impl Watched {
     }
 }
 
-/// The certificates of a chain that clients need: the leaf, its issuer, and so on.
+/// The certificates of a chain that clients need: the leaf, and the issuers that expire before it.
 ///
 /// A server does not know its clients' roots. So above the leaf's issuer, a certificate that has
 /// already expired is taken for a cross-signed root that clients do not need.
@@ -44,6 +44,10 @@ pub(super) fn needed(path: &Path, chain: &[CertificateDer<'_>], now_ms: i64) -> 
         let issuers = unused.iter().copied().filter(|it| cas::subject(it) == issuer);
         next = issuers.max_by_key(|it| dates(it).map(|(_, end_ms)| end_ms));
     }
+
+    // An issuer that outlasts the leaf needs no warning, because the leaf is renewed first.
+    let leaf_end_ms = needed.first().map(|leaf| leaf.expiry.end_ms);
+    needed.retain(|it| Some(it.expiry.end_ms) <= leaf_end_ms);
     needed
 }
 

@@ -25,8 +25,8 @@ use super::{Error, Expiry, IdentityError, PROVIDER, PeerIdentity};
 use crate::pem;
 
 const WEAK_SIGNATURE: &str = "a certificate in the server's chain is signed with an unsupported algorithm, such \
-    as SHA-1. Its CA must sign it again, for example with `openssl x509 -in FILE -CA CA_FILE -CAkey CA_KEY \
-    -sha256 -days 365 -out new.crt`";
+    as SHA-1. Its CA must sign it again, with SHA-256. To write the request: `openssl x509 -x509toreq -in FILE \
+    -key KEY -copy_extensions copy -out new.csr`";
 const MARKED_AS_CA: &str = "the server's certificate is marked as a CA, as a self-signed one is by default. Get one \
     from a CA, or create one that clients can trust with `openssl req -x509 -key KEY -subj /CN=HOST -addext \
     subjectAltName=DNS:HOST -addext basicConstraints=CA:FALSE -days 365 -out new.crt`";
@@ -298,6 +298,7 @@ impl Local {
         let chain = pem::certificates(path, &bytes)?;
         let (leaf, intermediates) = chain.split_first().expect("`certificates` returns at least one");
         check_dates(path, leaf)?;
+        ParsedCertificate::try_from(leaf).map_err(|error| Error::Unusable(path.clone(), error))?;
         let identity = match PeerIdentity::from_certificate(leaf) {
             Err(IdentityError::None) => None,
             identity => Some(identity.map_err(|error| Error::Identity(path.clone(), error))?),
@@ -307,15 +308,12 @@ impl Local {
         der.zeroize();
         let signing = signing.map_err(|error| Error::Unusable(pair.key.clone(), error))?;
 
-        let has_key = |it: &CertificateDer<'static>| {
-            CertifiedKey::new(vec![it.clone()], signing.clone()).keys_match().is_ok()
-        };
-        let key = CertifiedKey::new(chain.clone(), signing.clone());
-        key.keys_match().map_err(|error| match error {
-            _ if intermediates.iter().any(has_key) => Error::LeafNotFirst(pair.clone()),
-            rustls::Error::InconsistentKeys(_) => Error::KeyMismatch(pair.clone()),
-            _ => Error::Unusable(path.clone(), error),
-        })?;
+        let with_key = |chain: &[CertificateDer<'static>]| CertifiedKey::new(chain.to_vec(), signing.clone());
+        match (0..chain.len()).find(|first| with_key(&chain[*first..]).keys_match().is_ok()) {
+            Some(0) => {}
+            Some(_) => return Err(Error::LeafNotFirst(pair.clone())),
+            None => return Err(Error::KeyMismatch(pair.clone())),
+        }
 
         // Reports a wrong issuer before peers do. The certificate may be valid only for clients.
         if let Some(trust) = trust
@@ -329,7 +327,8 @@ impl Local {
         let now_ms = time::now_ms();
         let mut watched = chain::needed(path, &chain, now_ms);
         watched.retain(|it| trust.is_none() || now_ms <= it.expiry.end_ms);
-        Ok(Self { key: Arc::new(key), identity, watched, signing_cas, skipped: pem::skipped(path, &bytes) })
+        let key = Arc::new(with_key(&chain));
+        Ok(Self { key, identity, watched, signing_cas, skipped: pem::skipped(path, &bytes) })
     }
 }
 

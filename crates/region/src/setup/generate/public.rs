@@ -23,7 +23,7 @@ pub(super) fn warnings(file: &Path, cluster: &Cluster) -> BTreeSet<String> {
     let named = shipped::certificate_files(cluster).into_iter().filter(|path| Path::new(path).is_relative());
     for path in named.map(|path| file.with_file_name(path)).chain(ca_file.clone()) {
         let text = pem::read(&path).unwrap_or_default();
-        warnings.extend(exposed_key(file, &path, &text));
+        warnings.extend(exposed_key(file, cluster, &path, &text));
         warnings.extend(pem::skipped(&path, text.as_bytes()));
     }
 
@@ -63,16 +63,17 @@ fn refusal(file: &Path, cluster: &Cluster, gateway: &Gateway, cas: &TrustedCas) 
 }
 
 /// A warning if the certificates at `path` come with a private key that could reach Git.
-fn exposed_key(file: &Path, path: &Path, text: &str) -> Option<String> {
+fn exposed_key(file: &Path, cluster: &Cluster, path: &Path, text: &str) -> Option<String> {
     // Outside a repository, count on the rules that `generate` writes.
     let has_rule = || path.starts_with(file.with_file_name(KEYS)) || path.extension() == Some("key".as_ref());
-    if !text.contains("PRIVATE KEY-----") || git::ignores(path).unwrap_or_else(has_rule) {
+    let is_key = shipped::private_files(cluster).into_iter().any(|key| file.with_file_name(key) == path);
+    if is_key || !text.contains("PRIVATE KEY-----") || git::ignores(path).unwrap_or_else(has_rule) {
         return None;
     }
     let path = shell_path(path);
     Some(format!(
-        "{path} contains a private key, and Git does not ignore it. Keep the key only in the directory `keys`, and \
-         remove it here with `openssl crl2pkcs7 -nocrl -certfile {path} | openssl pkcs7 -print_certs -out \
-         {path}`. Replace the key if it was ever pushed"
+        "{path} contains a private key, and Git does not ignore it. Split it with `openssl pkey -in {path} -out \
+         new.key && openssl crl2pkcs7 -nocrl -certfile {path} | openssl pkcs7 -print_certs -out new.crt`, use \
+         new.crt in its place, and keep the key in the directory `keys`. Replace the key if it was ever pushed"
     ))
 }

@@ -8,6 +8,7 @@ mod edits;
 mod files;
 mod first_operator;
 mod outdated;
+mod public;
 mod rotate;
 
 use std::fs;

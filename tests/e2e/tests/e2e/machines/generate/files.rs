@@ -118,6 +118,7 @@ async fn a_mistake_in_the_settings_is_found_before_anything_is_written() {
         ("settings.raft.heartbeat_ms = 1", "key `raft.heartbeat_ms`: found 1, expected 10 to 10000"),
         ("settings.node_id = 7", "key `node_id`: this setting is generated"),
         ("settings.seal = 7", "key `seal`: invalid type: integer"),
+        ("settings.seal = { provider = 'kms-v2', endpoint = '/run/kms.sock' }", "key `seal.endpoint`: found"),
         ("[gateway_settings]\nlimits.connection_max = 1", "key `limits.connection_max`: unknown"),
         (&format!("{issuer}\nurl = 'http://a'"), "needs a URL that starts with https://"),
         (&format!("{issuer}\nurl = 'https://a'\nca = 'typo.crt'"), "key `ca` of issuer-ci: cannot read"),

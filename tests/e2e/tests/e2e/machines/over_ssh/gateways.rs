@@ -72,6 +72,18 @@ async fn a_certificate_without_its_intermediate_never_reaches_the_last_gateway()
         assert!(!cluster.root(BOTH[0]).join("etc/pi-gateway/tls.user_certificate").exists());
     }
 
+    // A root in DER does not turn the check off.
+    let join = "openssl x509 -in root.crt -outform der | cat keys/ca/ca.crt - >binary.crt";
+    succeed(Command::new("sh").args(["-ec", join]).current_dir(cluster.path("")));
+    trust(&machines, "binary.crt").await;
+    choose("chain.crt");
+    assert_has(
+        &run(&machines, "deploy", Exit::Partial).await,
+        &["binary.crt is skipped", &cluster.host(BOTH[1])],
+    );
+    assert!(!cluster.root(BOTH[0]).join("etc/pi-gateway/tls.user_certificate").exists());
+    trust(&machines, "trusted.crt").await;
+
     // One with an absolute path lies on the machines, and shows its fault only after a restart.
     choose("leaf.crt");
     let absolute = PUBLIC.replace("user.crt", &cluster.path("user.crt").to_string_lossy());
