@@ -84,6 +84,7 @@ check_compose() {
     echo "ok $part"
 }
 
-for part in ${*:-systemd kubernetes compose}; do
+[ $# -gt 0 ] || set -- systemd kubernetes compose
+for part in "$@"; do
     "check_$part"
 done

@@ -145,6 +145,7 @@ eventually refuses_its_disk
 eventually write without-disk
 docker-compose rm --stop --force us-central1-2 >/dev/null 2>&1
 # Gives `cluster` the layout of a stack without a cluster file, from which `setup.sh` must import.
+# shellcheck disable=SC2016 # The container's shell expands the variable.
 docker-compose run --rm setup -ec 'cd /cluster; mkdir seal; mv keys/ca .; mv keys/operator.toml operator/
     for region in us-central1 eu-west1; do mv keys/regions/$region/seal.keys seal/$region.keys; done
     rm -r cluster.toml config hosts keys prometheus' >last.log 2>&1 || fail "cannot change the layout"

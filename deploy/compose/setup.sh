@@ -4,6 +4,8 @@
 #   setup.sh              creates the whole cluster, once
 #   setup.sh node R ID    adds node ID of region R to cluster/cluster.toml, and prepares it
 #   setup.sh kubelet      gives the kubelet its credential, cluster/operator/kubelet.yaml
+#
+# shellcheck shell=sh
 set -eu
 umask 077
 file=/cluster/cluster.toml

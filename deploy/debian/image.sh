@@ -5,6 +5,7 @@
 # Usage: image.sh NAME [PACKAGE,PACKAGE…]     (as root; needs mmdebstrap)
 set -eu
 
+# shellcheck source=/dev/null
 release=$(. /etc/os-release && echo "$VERSION_CODENAME")
 kept=${XDG_CACHE_HOME:-$HOME/.cache}/pi-secrets/$release${2:+-$2}.tar
 if [ ! -f "$kept" ]; then

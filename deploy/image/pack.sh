@@ -167,6 +167,7 @@ add_shell() {
 
 # Runs a program of the image, with nothing of this machine but its kernel.
 inside() {
+    # shellcheck disable=SC2086 # A command with its options, or nothing.
     env -i PATH="$PATH" $as_root chroot "$root" ${emulator:+/emulator} "$@" </dev/null
 }
 

@@ -42,7 +42,7 @@ Tasks:
                       beside busy loops: the quick tests three times, or all tests once
   compat              programs, .proto files and Rust API against the previous release
   compat COMMIT|DIR   old and new programs together, and a rolling upgrade from that release
-  verify              read-only checks: format, repository rules, workflows, dependencies, lints
+  verify              check format, repository rules, workflows, scripts, dependencies and lints
   advisories          check the dependencies against RustSec's database, which it downloads
   fix                 format and apply the lints' suggestions
   package [--clients | --tuned] [--target ARCH]… [--out DIR] [--bin-dir DIR]…

@@ -17,6 +17,9 @@ const FETCH_TIMEOUT: &str = "60s";
 /// the suites with `test = false`, and overrides any `--test` beside it.
 const LINTED_TARGETS: [&str; 2] = ["--all-targets", "--test=*"];
 
+/// Git's patterns for the scripts that the packages ship or run, and the other scripts beside them.
+const SCRIPTS: [&str; 3] = ["deploy/*.sh", "deploy/debian/*/pre*", "deploy/debian/*/post*"];
+
 /// `cargo xtask verify`: runs [`sources`] and [`lints`], and lists what it has skipped.
 ///
 /// # Errors
@@ -28,7 +31,7 @@ pub fn run() -> Result<()> {
     summary.conclude_checks(SkipPolicy::from_environment())
 }
 
-/// Checks format, repository rules, workflows and dependencies. That takes seconds.
+/// Checks format, repository rules, workflows, scripts and dependencies. That takes seconds.
 ///
 /// # Errors
 /// A check failed.
@@ -40,6 +43,7 @@ pub fn sources(summary: &mut Summary) -> Result<()> {
     step::run("repository rules (xtask/tests/tidy)", &mut step::cargo(&tidy))?;
 
     workflows(summary)?;
+    scripts(summary)?;
     dependencies(summary)
 }
 
@@ -125,4 +129,16 @@ fn workflows(summary: &mut Summary) -> Result<()> {
         return Ok(());
     };
     step::run("workflows (actionlint)", Command::new(actionlint).current_dir(step::root()))
+}
+
+fn scripts(summary: &mut Summary) -> Result<()> {
+    let Some(shellcheck) = tools::shellcheck()? else {
+        summary.skip_check("scripts", "it needs shellcheck or micromamba on PATH");
+        return Ok(());
+    };
+
+    let mut list = Command::new("git");
+    list.args(["ls-files", "--cached", "--others", "--exclude-standard"]).args(SCRIPTS);
+    let files = step::text(list.current_dir(step::root()))?;
+    step::run("scripts (shellcheck)", Command::new(shellcheck).args(files.lines()).current_dir(step::root()))
 }

@@ -22,6 +22,7 @@ const GITEA: &str = "1.25";
 const BUF: &str = "1.66";
 const CARGO_DENY: &str = "0.19";
 const ACTIONLINT: &str = "1.7";
+const SHELLCHECK: &str = "0.11";
 /// It must support the JSON format of this toolchain's rustdoc.
 const SEMVER_CHECKS: &str = "0.51.0";
 const CARGO_FUZZ: &str = "0.13.2";
@@ -126,6 +127,14 @@ pub fn cargo_deny() -> Result<Option<PathBuf>> {
 /// micromamba fails.
 pub fn actionlint() -> Result<Option<PathBuf>> {
     single_program("actionlint", ACTIONLINT)
+}
+
+/// The path of `shellcheck`, or `None` if neither it nor micromamba is available.
+///
+/// # Errors
+/// micromamba fails.
+pub fn shellcheck() -> Result<Option<PathBuf>> {
+    single_program("shellcheck", SHELLCHECK)
 }
 
 /// The path of an `llvm-profdata` for the LLVM in rustc: that of rustup, Debian or conda-forge.
