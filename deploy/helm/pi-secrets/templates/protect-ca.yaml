@@ -49,6 +49,7 @@ spec:
     # the Secret that has them.
     - expression: >-
         'active>replaced' in variables.steps || 'active>retired' in variables.steps ||
+        'active>restored' in variables.steps ||
         variables.wanted.exists(key, key in variables.cas) &&
         !variables.steps.exists(step, step in {{ include "pi.stepsBack" . }})
       message: >-

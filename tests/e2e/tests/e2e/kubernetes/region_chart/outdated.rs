@@ -1,5 +1,7 @@
 //! Outdated values and Secrets take no seal key or CA back.
 
+mod stage_rule;
+
 use std::fs;
 use std::process::Command;
 
