@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::{Command, CommandFactory, FromArgMatches};
@@ -129,7 +130,13 @@ fn names(kind: Kind) -> Vec<String> {
 
 /// The words before the cursor. The shell's script passes them after `--`.
 fn typed() -> Vec<OsString> {
-    std::env::args_os().skip_while(|arg| arg != "--").skip(1).collect()
+    std::env::args_os().skip_while(|arg| arg != "--").skip(1).map(with_home_directory).collect()
+}
+
+/// Expands a leading `~/` or `$HOME/`, which the shell does only when it runs the command.
+fn with_home_directory(word: OsString) -> OsString {
+    let below_home = ["~", "$HOME"].iter().find_map(|home| Path::new(&word).strip_prefix(home).ok());
+    below_home.and_then(|path| Some(std::env::home_dir()?.join(path).into())).unwrap_or(word)
 }
 
 fn global() -> GlobalArgs {

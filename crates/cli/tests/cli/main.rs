@@ -5,6 +5,7 @@ mod audit;
 mod changes;
 mod client_dry_run;
 mod compare;
+mod completion;
 mod config;
 mod config_writes;
 mod credential_copy;
