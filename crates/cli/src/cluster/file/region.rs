@@ -237,7 +237,14 @@ impl<'a> FileRegion<'a> {
     /// file's ids are used up.
     pub(crate) async fn ask_leader(&self) -> Result<Option<Observed>> {
         let request = ReserveNodeRequest { region: self.region.name.to_string(), validate_only: true };
-        let next_id = self.target().validate(Client::reserve_node, request).await?.node_id;
+        let next_id = match self.target().validate(Client::reserve_node, request).await {
+            // One unanswered retry hides the reason of earlier refusals, such as NOT_BOOTSTRAPPED.
+            // The error of a read keeps that reason.
+            Err(failure @ Failure::Unvalidated { .. }) => {
+                return Err(self.status().await.err().unwrap_or(failure));
+            }
+            reserved => reserved?.node_id,
+        };
         let Some(seen) = self.inspect(next_id).await? else { return Ok(None) };
 
         // A reserved id that is no member either has not joined yet, or has joined and left.
