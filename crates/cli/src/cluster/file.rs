@@ -116,11 +116,6 @@ impl<'a> ClusterFile<'a> {
         region.formed_record(self.path).exists() || !region.removed.is_empty()
     }
 
-    /// Records in `formed` that the region has the nodes of the file.
-    pub(super) fn record_matching(&self, region: &Region, cx: &Context) {
-        record::mark_matching(self, region, cx);
-    }
-
     /// The prefix for this region's output lines, if any.
     pub(super) fn label<'r>(&self, region: &'r Region) -> Option<&'r str> {
         self.has_several_regions.then(|| region.name.as_str())

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::failure::Result;
 use crate::session::Session;
 
-const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes.md";
+const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-regions.md";
 
 /// What each gateway must show for each region.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use super::kubectl::NODE_CONFIG;
 use super::objects::{Change, JOB, Objects, STATEFUL_SET, annotation, image, pod_spec};
 use super::release::Release;
 use super::{GUIDES, program};
-use crate::cluster::file::ClusterFile;
+use crate::cluster::file::{ClusterFile, record};
 use crate::cluster::generator::{self, Generator, Preview};
 use crate::cluster::options::DeployArgs;
 use crate::cluster::rollout::rules::pod_name;
@@ -217,7 +217,7 @@ impl<'a> Plan<'a> {
         }
 
         release.follow_job(job.as_deref(), cx).await?;
-        release.file.record_matching(release.region, cx);
+        record::mark_matching(release.file, release.region, cx);
         if old_image.is_none() {
             release.wait_for_gateways(cx).await?;
             let ids = Vec::from_iter(release.region.nodes.keys().map(u64::to_string));

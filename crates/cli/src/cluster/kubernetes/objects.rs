@@ -173,7 +173,7 @@ pub(super) fn trouble(pod: &Value) -> Option<String> {
         }
         if waiting.is_object() {
             let cause = format!("{} {}", text(&waiting["reason"]), text(&waiting["message"]));
-            return Some(format!("does not start: {}", cause.trim()));
+            return Some(format!("has not started: {}", cause.trim()));
         }
     }
     Some(format!("is {}, and not ready", text(&status["phase"])))

@@ -153,7 +153,8 @@ impl<'a> Release<'a> {
         let mut notes = RetryDeadline::new(Duration::MAX);
         loop {
             tokio::time::sleep(HOOK_POLL).await;
-            let Some(pod) = self.hook_pod(earlier).await else { continue };
+            let pod = self.hook_pod(earlier).await;
+            let Some(pod) = pod.filter(|pod| pod["status"]["phase"] == "Pending") else { continue };
             if let Some(cause) = trouble(&pod) {
                 notes.note(format!("waiting: the hook's pod {} {cause}", name_of(&pod)), cx);
             }

@@ -98,6 +98,12 @@ impl Restore<'_> {
             nodes = self.wait_for_first_node(cx).await?;
         }
 
+        let is_other =
+            |node: &&InstalledNode| node.restored_from.as_ref().is_some_and(|id| *id != self.backup.id);
+        if let Some(node) = nodes.iter().find(is_other) {
+            cx.note(&format!("note: node {} was restored from another backup", node.id));
+        }
+
         // An id with a volume is used up, unless an earlier run has started its node, still empty.
         let started = objects.nodes();
         let mut used_ids = &started | &objects.of_nodes(CLAIM).into_keys().collect();
@@ -223,7 +229,7 @@ impl Restore<'_> {
         }
         let answers = leader.is_ok() || revision.is_some();
 
-        cx.line(format!("Region {name} is restored in {kubectl}."));
+        cx.line(format!("The restore replaces region {name} in {kubectl}."));
         cx.text(&format!("The backup: {}\n{}", self.backup.summary, self.backup.what_comes_back));
         if let Some(revision) = revision {
             cx.line(format!(
@@ -306,7 +312,7 @@ impl Restore<'_> {
             release.upgrade(&no_hold, cx).await?
         };
         release.follow_job(job.as_deref(), cx).await?;
-        file.record_matching(region, cx);
+        record::mark_matching(file, region, cx);
         release.wait_for_gateways(cx).await?;
 
         cx.line(format!("region/{} restored from {}{when}", region.name, self.args.backup().display()));
