@@ -2,6 +2,7 @@
 //! chart.
 
 mod bucket;
+mod deploy;
 mod pod_identity;
 mod region_chart;
 mod several_regions;

@@ -1,0 +1,100 @@
+//! The refusals that need a region which answers. Its servers run as processes beside the control
+//! plane.
+
+use pi_e2e::helm::US_GATEWAY;
+use pi_e2e::{ControlPlane, Releases, Sandbox, US, assert_has, in_sandbox};
+
+use super::operator::Operator;
+
+/// A serving region of the nodes 1, 2 and 3, which `deploy` has installed.
+async fn serving_region(sandbox: &Sandbox) -> (Releases, Operator) {
+    let mut region = Releases::in_sandbox(sandbox);
+    region.write_file(&[(US, &[1, 2, 3])]);
+    let operator = Operator::of_running_region(ControlPlane::start(&[]).await.unwrap(), region.path(""));
+
+    operator.ok("deploy --new").await;
+    region.roll_out(US).await;
+    region.ok("pi cluster form -f cluster.toml").await;
+    (region, operator)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_serving_region_gets_no_conflicting_file_no_hold_and_no_broken_chain() {
+    in_sandbox(async |sandbox| {
+        let (_region, operator) = serving_region(sandbox).await;
+        operator.refused("deploy --hold 1", &["serves", "`pi cluster restore -f cluster.toml -r us-central1"]).await;
+
+        operator.edit("[1, 2, 3]", "[1, 2, 4]");
+        operator.refused("deploy", &["conflicts with region us-central1", "node 3"]).await;
+        // A new clone has no configuration of `pi`, and is checked all the same.
+        operator.ok("mv config ~").await;
+        operator.refused("deploy", &["conflicts with region us-central1"]).await;
+        operator.ok("mv ~/config .").await;
+
+        operator.edit("[1, 2, 4]", "[1, 4, 5]\nremoved = [2, 3]");
+        operator.refused("deploy", &["only 1 of 3 voters"]).await;
+        operator.edit("[1, 4, 5]\nremoved = [2, 3]", "[1, 2, 3]");
+
+        let new = "openssl req -x509 -days 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+        let leaf = format!("-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{US_GATEWAY}");
+        operator
+            .ok(&format!(
+                "{new} -subj /CN=root -keyout ~/root.key -out root.crt
+                 {new} -subj /CN=issuer -keyout ~/issuer.key -out issuer.crt -CA root.crt -CAkey ~/root.key
+                 {new} -subj /CN=leaf -keyout keys/user.key -out user.crt -CA issuer.crt -CAkey ~/issuer.key {leaf}
+                 cat keys/ca/ca.crt root.crt >trusted.crt
+                 pi --config config config set-cluster pi --certificate-authority trusted.crt
+                 printf '[gateway_settings.tls]\\nuser_certificate = \"user.crt\"\\nuser_key = \"keys/user.key\"' >>cluster.toml"
+            ))
+            .await;
+        operator.refused("deploy", &["clients would refuse user.crt", "intermediate"]).await;
+        let complete = operator.ok("cat issuer.crt >>user.crt && deploy --dry-run").await;
+        assert_has(&complete, &["secret/pi-gateway-keys would be changed"]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_needs_new_ids_the_right_installation_and_a_confirmation() {
+    in_sandbox(async |sandbox| {
+        let (_region, operator) = serving_region(sandbox).await;
+        operator.ok("pi --config config cluster backup --output us.pibackup").await;
+        let drill = operator.refused("restore us.pibackup --drill", &["only for machines"]).await;
+        operator.follow(&drill, "pi-region backup verify").await;
+
+        let lines = "  nodes = [4, 5, 6]\n  removed = [1, 2, 3]";
+        operator.refused("restore us.pibackup --yes", &[lines]).await;
+        // The backup may also follow `--`, as in 0.13.0.
+        operator
+            .refused(
+                "pi cluster restore -f cluster.toml -r us-central1 --chart $CHART -- us.pibackup",
+                &[lines],
+            )
+            .await;
+
+        operator.edit("nodes = [1, 2, 3]", lines);
+        operator.refused("restore us.pibackup", &["the restore was not confirmed"]).await;
+        let shown = operator.ok("restore us.pibackup --dry-run").await;
+        assert_has(
+            &shown,
+            &[operator.kube.url(), "The nodes [1, 2, 3] stop", "saves a backup", "would be restored"],
+        );
+
+        // Staging has the same names and ids, but other keys.
+        let staging =
+            "mkdir ~/staging && cp cluster.toml ~/staging && pi-region generate ~/staging/cluster.toml --new";
+        operator
+            .ok(&format!("{staging} && kubectl apply --server-side -f ~/staging/us-central1/secrets.yaml"))
+            .await;
+        operator.refused("restore us.pibackup --yes", &["belongs to another installation"]).await;
+        operator.ok("kubectl apply --server-side -f us-central1/secrets.yaml").await;
+
+        // No pod runs here, so the command ends after it has saved the region and held the node.
+        let held = operator.ok("WAIT=10s restore us.pibackup --yes || echo exit $?").await;
+        assert_has(
+            &held,
+            &["region/us-central1 saved: ", "nodes = [7, 8, 9]", "pi-node-4-0 is not ready", "exit 3"],
+        );
+    })
+    .await;
+}
