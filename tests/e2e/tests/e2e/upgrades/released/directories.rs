@@ -25,11 +25,14 @@ const INSTALLED: &str = "roots";
 /// A place for root directories that the archive does not have.
 const EMPTY_MACHINES: &str = "new";
 
-/// The files that a cluster directory must have after `generate`: those of the release, with one
-/// more rule in `.gitignore`.
+/// The files that a cluster directory must have after `generate`: those of the release, with the
+/// rule for backups in `.gitignore`, which releases before 0.13.0 lack.
 fn expected_files(released: &Directories, name: &str) -> Files {
     let mut files = files_below(&released.path(name));
-    files.get_mut(&released.path(name).join(".gitignore")).unwrap().extend(b"*.pibackup*\n");
+    let ignored = files.get_mut(&released.path(name).join(".gitignore")).unwrap();
+    if !String::from_utf8_lossy(ignored).contains("*.pibackup*\n") {
+        ignored.extend(b"*.pibackup*\n");
+    }
     files
 }
 
