@@ -58,7 +58,7 @@ pub async fn restore(site: &mut Site<'_>) -> Result<()> {
 
 async fn run_by_reference(site: &Site<'_>, commands: &str) -> Result<()> {
     site.save()?;
-    site.run(&(guide::block(REFERENCE, "helm upgrade")? + commands)).await.map(drop)
+    site.run(&(guide::block(REFERENCE, "roll_out")? + commands)).await.map(drop)
 }
 
 /// Installs the region with 0.13.0's functions, up to the step that forms it.
@@ -86,7 +86,7 @@ pub async fn restore_as_in_0_13(site: &mut Site<'_>) -> Result<()> {
 }
 
 async fn check_repetition_is_refused(site: &Site<'_>, variables: &str) -> Result<()> {
-    site.refused(&format!("{DEFINITIONS}\n{variables}\n{RESTORE}"), "it holds a node's data").await.map(drop)
+    site.refused(&format!("{DEFINITIONS}\n{variables}\n{RESTORE}"), "this pod is not held").await.map(drop)
 }
 
 /// Uninstalls the release, and installs it again with a held node.
@@ -96,7 +96,7 @@ pub async fn restore_as_in_0_12(site: &mut Site<'_>) -> Result<()> {
 
     let variables = replace_all_nodes(site);
     run_as_in_0_13(site, &format!("{variables}\n{INSTALL_HELD} &&\n{RESTORE} &&\nroll_out")).await?;
-    site.refused("pi --config acme.yaml secret get wrong", "not found").await.map(drop)
+    restores::check_data(site).await
 }
 
 /// Gives the region new ids. Returns the variables that name the held node and the old nodes.

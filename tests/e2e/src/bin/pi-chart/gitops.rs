@@ -13,6 +13,7 @@ const SYNC_FAILS: &str = "If a sync fails or waits";
 const EXAMPLE_REPOSITORY: &str = "https://git.example.com/ops/pi.git";
 const POLICY: &str = "validatingadmissionpolicy,validatingadmissionpolicybinding pi-ca.pi.pi";
 
+const UNDO_THE_REVERT: &str = "git revert --no-edit HEAD && git push --quiet";
 /// As `argocd app delete pi` does.
 const DELETE_APPLICATION: &str = r#"kubectl -n argocd patch application pi --type merge \
     -p '{"metadata": {"finalizers": ["resources-finalizer.argocd.argoproj.io"]}}'
@@ -157,10 +158,13 @@ pub async fn revert_to_held_commits(site: &Site<'_>) -> Result<()> {
     };
 
     for (commit, cause) in [(recovery, "in neither `nodes` nor `removed`"), (abandoned, "are no members")] {
-        site.run(&format!("git checkout {commit} -- . && push Revert && await_sync Failed")).await?;
+        revert_to(site, commit).await?;
         check_refusal(site, cause).await?;
         ensure!(site.pods(UID).await? == before, "the refused commit has changed the pods");
-        undo_the_revert(site).await?;
+
+        // The objects still match the latest files, so Argo CD starts no sync by itself.
+        site.run(&format!("{UNDO_THE_REVERT} && await_sync 'Failed Synced Healthy'")).await?;
+        start_a_sync(site).await?;
     }
     Ok(())
 }
@@ -169,8 +173,7 @@ pub async fn revert_to_held_commits(site: &Site<'_>) -> Result<()> {
 /// operator deletes the refused Application with all its objects, and creates it again.
 pub async fn create_the_application_at_an_earlier_commit(site: &Site<'_>) -> Result<()> {
     ensure!(site.nodes.iter().all(|id| *id > 3), "run the stage `rewind` first");
-    site.run("git checkout $(git rev-list --max-parents=0 HEAD) -- . && push Revert && await_sync Failed")
-        .await?;
+    revert_to(site, "$(git rev-list --max-parents=0 HEAD)").await?;
 
     site.run(DELETE_APPLICATION).await?;
     create_application(site).await?;
@@ -178,7 +181,17 @@ pub async fn create_the_application_at_an_earlier_commit(site: &Site<'_>) -> Res
     check_refusal(site, "in neither `nodes` nor `removed`").await?;
     let pods = site.pods(UID).await?;
     ensure!(pods.is_empty(), "the earlier commit has started {pods:?}");
-    undo_the_revert(site).await
+    site.run(&format!("{UNDO_THE_REVERT} && {AWAIT_HEALTHY}")).await.map(drop)
+}
+
+/// Pushes the region's files as they were in `commit`, and waits until that sync has failed.
+async fn revert_to(site: &Site<'_>, commit: &str) -> Result<()> {
+    site.run(&format!(
+        "git checkout {commit} -- cluster.toml values.yaml us-central1
+         git commit --quiet --message Revert; git push --quiet; await_sync Failed"
+    ))
+    .await
+    .map(drop)
 }
 
 /// Checks the hook's log, and gives Argo CD the time to apply the commit nevertheless.
@@ -187,10 +200,6 @@ async fn check_refusal(site: &Site<'_>, cause: &str) -> Result<()> {
     ensure!(log.contains(cause), "the refusal lacks {cause:?}");
     tokio::time::sleep(stages::OBSERVE_FOR).await;
     Ok(())
-}
-
-async fn undo_the_revert(site: &Site<'_>) -> Result<()> {
-    site.run(&format!("git revert --no-edit HEAD && git push --quiet && {AWAIT_HEALTHY}")).await.map(drop)
 }
 
 /// Deletes the namespace, and restores the backup that the CronJob has taken.

@@ -20,7 +20,7 @@ pub async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
     site.run("kubectl delete pvc -n pi --all").await?;
 
     // The nodes are new enough to be formatted again, but nothing forms the region.
-    site.interrupt(DEPLOY, site.await_rollout("restore a backup")).await?;
+    site.interrupt(DEPLOY, site.await_rollout("has no data")).await?;
     site.refused("pi cluster form -f cluster.toml", "backups.md").await?;
 
     write_new_ids(site).await?;
@@ -126,9 +126,7 @@ pub async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
     site.remove_hold()?;
     site.deploy().await?;
     kept.check(site).await?;
-    let refusal = site.refused(&recover, "is locked").await?;
-    ensure!(!refusal.contains("fuser"), "the advice is one for machines");
-    Ok(())
+    site.refused(&recover, "this pod is not held").await.map(drop)
 }
 
 /// The guide's restore, without its question.
@@ -188,12 +186,17 @@ pub async fn back_up_and_spoil(site: &Site<'_>) -> Result<Kept> {
     Kept::list(site).await
 }
 
-/// Checks that only the file's nodes run, with the data of [`back_up_and_spoil`]'s backup.
+/// Like [`check_data`], and also checks that no volume or Service is gone.
 pub async fn check_restored(site: &Site<'_>, kept: &Kept) -> Result<()> {
+    check_data(site).await?;
+    kept.check(site).await
+}
+
+/// Checks that only three nodes run, with the data of [`back_up_and_spoil`]'s backup.
+pub async fn check_data(site: &Site<'_>) -> Result<()> {
     let listed = site.run("pi --config acme.yaml secret list").await?;
     ensure!(listed.contains("regcred") && !listed.contains("wrong"), "wrong secrets");
-    stages::check_images(site, &site.values["image"]).await?;
-    kept.check(site).await
+    stages::check_images(site, &site.values["image"]).await
 }
 
 /// The unique ids of the gateways' Service and of all volume claims, which no procedure may delete.
