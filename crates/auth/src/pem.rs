@@ -125,7 +125,8 @@ fn format_of(text: &str, formats: &[Format]) -> Option<Format> {
     formats.iter().copied().find(|(marks, ..)| marks.iter().any(|mark| text.contains(mark)))
 }
 
-/// Whether a block is incomplete, indented or on one line. One that is commented out does not count.
+/// Whether a block is incomplete, indented or on one line. One that is commented out does not
+/// count.
 fn has_misplaced_marker(text: &str) -> bool {
     let lines = text.split(['\n', '\r']).filter(|line| !line.trim_start().starts_with('#'));
     let begun = lines.clone().filter(|line| line.starts_with(PEM_BEGIN) && !line.contains(PEM_END));

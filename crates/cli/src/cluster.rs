@@ -4,9 +4,10 @@
 //! | module | job |
 //! |---|---|
 //! | `machines` | `deploy`, `restart` and `restore`, for machines that `ssh` reaches |
+//! | `options`, `generator`, `restore`, `pi_region` | what both platforms share |
 //! | `kubernetes` | `deploy` and `restore`, for regions in Kubernetes |
-//! | `options`, `generator`, `restore`, `pi_region` | what those commands share on both platforms |
 //! | `rollout` | the command of the Helm chart's Jobs |
+//! | `workload` | reads the Kubernetes objects that both of those see |
 //! | `file` | the cluster file that they all read, and `form -f` and `apply -f` |
 //! | `members` | add, remove, move and drain single nodes |
 //! | `status`, `backup`, `history` | the commands of those names |
@@ -27,6 +28,7 @@ mod restore;
 mod rollout;
 mod status;
 mod wait;
+mod workload;
 
 use std::path::PathBuf;
 use std::time::Duration;

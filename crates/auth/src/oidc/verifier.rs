@@ -102,7 +102,8 @@ impl Verifier {
             return Verdict::Refused(oidc::Error::TooLong(token.len()).into());
         }
         let Some(parsed) = Parsed::read(token) else {
-            // The check of Pi's own tokens would blame a long opaque token's length, not its format.
+            // The check of Pi's own tokens would blame a long opaque token's length, not its
+            // format.
             let is_long_and_opaque = token.len() > OWN_TOKEN_BYTES_MAX && token.split('.').count() != 3;
             return if is_long_and_opaque {
                 Verdict::Refused(jwt::Error::Malformed)

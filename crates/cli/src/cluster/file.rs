@@ -1,7 +1,8 @@
 //! The steps that bring a cluster into the state of its *cluster file*: a TOML file without
 //! secrets, in which the operator lists the gateways, the regions and their nodes. The crate
 //! `pi-cluster-file` parses that file. [`ClusterFile`] opens a session for each of its regions.
-//! `machines`, `kubernetes` and `rollout`, beside this module, build their commands from these steps.
+//! `machines`, `kubernetes` and `rollout`, beside this module, build their commands from these
+//! steps.
 //!
 //! A cluster runs either on *machines*, as systemd units, or in Kubernetes, as one Helm release for
 //! each region. In both cases the operator has a directory with the cluster file and these entries:

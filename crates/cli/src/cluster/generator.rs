@@ -1,7 +1,7 @@
 //! Runs `pi-region generate` for `pi cluster deploy` and `restore`, on machines and in Kubernetes.
 //! That program reads the cluster file, completes the directory `keys`, and writes the servers'
-//! files. [`Generator`] also notes what has changed, so that the command can end with the operator's
-//! remaining tasks: save `keys`, or commit the records in `formed`.
+//! files. [`Generator`] also notes what has changed, so that the command can end with the
+//! operator's remaining tasks: save `keys`, or commit the records in `formed`.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

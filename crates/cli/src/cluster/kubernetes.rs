@@ -1,7 +1,8 @@
-//! `pi cluster deploy` and `restore` for regions in Kubernetes. They run on the operator's computer,
-//! and call the system's `kubectl` and `helm`. Each region is one Helm *release* of the chart
-//! `deploy/helm/pi-secrets`. The chart's hook and its rollout Job change the members and restart the
-//! nodes ([`super::rollout`]), so Helm, Argo CD and Flux also work without these commands.
+//! `pi cluster deploy` and `restore` for regions in Kubernetes. They run on the operator's
+//! computer, and call the system's `kubectl` and `helm`. Each region is one Helm *release* of the
+//! chart `deploy/helm/pi-secrets`. The chart's hook and its rollout Job change the members and
+//! restart the nodes ([`super::rollout`]), so Helm, Argo CD and Flux also work without these
+//! commands.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,6 +1,6 @@
-//! What `pi cluster restore` does alike on machines and in Kubernetes: it reads the backup, asks for
-//! confirmation, saves the region that it replaces (`undo`), and advises the operator (`advice`).
-//! `machines::restore` and `kubernetes::restore` have the other steps.
+//! What `pi cluster restore` does alike on machines and in Kubernetes: it reads the backup, asks
+//! for confirmation, saves the region that it replaces (`undo`), and advises the operator
+//! (`advice`). `machines::restore` and `kubernetes::restore` have the other steps.
 
 pub(super) mod advice;
 pub(super) mod undo;
@@ -35,9 +35,9 @@ pub(super) async fn read_backup(file: &ClusterFile<'_>, region: &Region, path: &
 }
 
 /// The options of `pi-region generate`. A *seal key* protects the region's encryption keys, and a
-/// backup from before its rotation needs the earlier, *retired* one. `--backup` gives the nodes that
-/// key. `--format` lets the new nodes start empty, which confirms that the old nodes' data is given
-/// up.
+/// backup from before its rotation needs the earlier, *retired* one. `--backup` gives the nodes
+/// that key. `--format` lets the new nodes start empty, which confirms that the old nodes' data is
+/// given up.
 pub(super) fn generate_options(region: &Region, backup: &Path) -> Vec<OsString> {
     let formats = region.nodes.keys().map(|id| format!("--format={}/{id}", region.name).into());
     [generator::option("--backup", backup)].into_iter().chain(formats).collect()

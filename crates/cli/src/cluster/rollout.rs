@@ -15,6 +15,7 @@
 //! **Invariant:** it never creates a region's Raft group. Of a member's Kubernetes objects, it
 //! deletes only pods with an outdated template, unless the release is a restore or a recovery.
 
+mod deployed;
 mod held;
 mod pods;
 mod revision;
@@ -32,13 +33,14 @@ use pi_cluster_file::layout::{KEYS, KeyPaths};
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
 
-use self::pods::{CLAIMS, Namespace, PODS, Pod, Pods, STATEFUL_SETS, pod_name};
+use self::pods::{CLAIMS, Namespace, PODS, Pod, Pods, STATEFUL_SETS};
 use self::revision::Revision;
 use self::rules::{Deployed, Release, Verdict};
 use super::file::ClusterFile;
 use super::file::order::{self, Next, Process, Processes};
 use super::file::region::FileRegion;
 use super::wait::{RetryDeadline, cause_of};
+use super::workload::pod_name;
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};

@@ -38,7 +38,8 @@ impl Retries {
         }
     }
 
-    /// Whether to retry the failed ones among the `missing` seeds now. Polls the KMS if that is due.
+    /// Whether to retry the failed ones among the `missing` seeds now. Polls the KMS if that is
+    /// due.
     pub(crate) async fn should_retry(&mut self, missing: &[&Seed], monitor: &Monitor) -> bool {
         self.failures.retain(|wrapped, _| missing.iter().any(|seed| seed.wrapped.0 == *wrapped));
 

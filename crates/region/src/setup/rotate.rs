@@ -109,8 +109,8 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     ))
 }
 
-/// What the `stages` of a server become by the steps back that `abandon` has recorded beside `file`.
-/// Kubernetes keeps no list of the steps that it has taken, so all of them count.
+/// What the `stages` of a server become by the steps back that `abandon` has recorded beside
+/// `file`. Kubernetes keeps no list of the steps that it has taken, so all of them count.
 pub(crate) fn after_steps_back(
     file: &Path,
     kind: Kind,

@@ -12,13 +12,12 @@ use serde_json::Value;
 
 use super::GUIDES;
 use super::helm::{DESCRIPTION, Lookup, Overrides, Revision};
-use super::keys::{self, Direction, SEAL_ANNOTATIONS};
-use super::objects::{
-    CLAIM, HOOK, JOB, Objects, POD, STATEFUL_SET, annotation, items, label, pod_spec, text,
-};
+use super::keys::{self, Direction};
+use super::objects::{CLAIM, HOOK, JOB, Objects, POD, STATEFUL_SET};
 use super::release::{RELEASE_ANNOTATION, Release};
 use crate::cluster::generator::of_originals;
 use crate::cluster::rollout::rules::{self, Deployed};
+use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES, annotation, items, label, pod_spec, text};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -159,7 +158,8 @@ impl Release<'_> {
     }
 
     /// Refuses a public certificate that clients would not accept, because all gateways load a
-    /// changed Secret at the same time. The operator's configuration stands for those of the clients.
+    /// changed Secret at the same time. The operator's configuration stands for those of the
+    /// clients.
     fn check_certificate(&self, cx: &Context) -> Result {
         if self.leader.is_err() {
             return Ok(());
@@ -255,8 +255,8 @@ impl Release<'_> {
         ))
     }
 
-    /// Applies the rules of the chart's hook now. The hook itself would refuse only after the Secrets
-    /// were applied, and does not run in an installation.
+    /// Applies the rules of the chart's hook now. The hook itself would refuse only after the
+    /// Secrets were applied, and does not run in an installation.
     fn check_rules_of_hook(&self, checked: &Checked) -> Result {
         let hooks = checked.rendered.of_app(JOB, HOOK);
         let variables = hooks.iter().flat_map(|job| items(&pod_spec(job)["containers"][0]["env"]));
@@ -278,7 +278,7 @@ impl Release<'_> {
             let annotations =
                 deployed.stateful_sets.values_mut().map(|set| &mut set["metadata"]["annotations"]);
             for annotations in annotations.filter_map(Value::as_object_mut) {
-                annotations.retain(|name, _| !SEAL_ANNOTATIONS.contains(&name.as_str()));
+                annotations.retain(|name, _| name != SEAL_SECRET && name != SEAL_STAGES);
             }
         }
         // The region may serve without a route from here. Only the hook can then ask whether a node
@@ -293,8 +293,8 @@ impl Release<'_> {
     }
 }
 
-/// The paths of the `present` values that `wanted` lacks, each after `prefix`. `generated` and `hold`
-/// do not count, because the commands set those.
+/// The paths of the `present` values that `wanted` lacks, each after `prefix`. `generated` and
+/// `hold` do not count, because the commands set those.
 fn lost_values(present: &Value, wanted: &Value, prefix: &str) -> Vec<String> {
     let mut lost = Vec::new();
     for (key, value) in present.as_object().into_iter().flatten() {

@@ -1,11 +1,11 @@
-//! `pi cluster deploy` in Kubernetes: makes each region's Helm release match the cluster file and the
-//! operator's values. It takes these steps:
+//! `pi cluster deploy` in Kubernetes: makes each region's Helm release match the cluster file and
+//! the operator's values. It takes these steps:
 //!
 //! 1. Check every region against a preview of the generated files. `--dry-run` ends here.
 //! 2. Run `pi-region generate`, and apply each region's Secrets.
 //! 3. Run `helm upgrade`, and follow the rollout. With GitOps, say what to commit instead.
-//! 4. If the gateways get a new image, they have kept their old one in step 3, because they must not
-//!    be newer than any node. Repeat step 3 for them.
+//! 4. If the gateways get a new image, they have kept their old one in step 3, because they must
+//!    not be newer than any node. Repeat step 3 for them.
 //!
 //! **Invariant:** if step 1 refuses any region, nothing is changed, not even the directory `keys`.
 
@@ -17,15 +17,15 @@ use serde_json::Value;
 
 use super::checks::{Checked, EarlierKeys, Request};
 use super::helm::Overrides;
-use super::keys::{self, SEAL_ANNOTATIONS};
+use super::keys;
 use super::kubectl::NODE_CONFIG;
-use super::objects::{Change, JOB, Objects, STATEFUL_SET, annotation, image, pod_spec};
+use super::objects::{Change, JOB, Objects, STATEFUL_SET};
 use super::release::Release;
 use super::{GUIDES, program};
 use crate::cluster::file::{ClusterFile, record};
 use crate::cluster::generator::{self, Generator, Preview};
 use crate::cluster::options::DeployArgs;
-use crate::cluster::rollout::rules::pod_name;
+use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES, annotation, image, pod_name, pod_spec};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -179,7 +179,8 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// Names the place, creates a missing namespace, and removes the records that a step back undoes.
+    /// Names the place, creates a missing namespace, and removes the records that a step back
+    /// undoes.
     async fn prepare(&self, cx: &Context) -> Result {
         let release = &self.release;
         cx.note(&format!("region {} is in {}", release.region.name, release.kubectl));
@@ -187,7 +188,7 @@ impl<'a> Plan<'a> {
         release.create_namespace(&[]).await?;
 
         if self.checked.forgets_seal_keys {
-            let [secret, stages] = SEAL_ANNOTATIONS.map(|name| format!("{name}-"));
+            let [secret, stages] = [SEAL_SECRET, SEAL_STAGES].map(|name| format!("{name}-"));
             let annotate = ["annotate", "statefulsets", "--selector=app=pi-region", &secret, &stages];
             release
                 .kubectl

@@ -11,10 +11,11 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use super::kubectl::Kubectl;
-use super::objects::{Objects, items, text};
+use super::objects::Objects;
 use super::program::{self, CALL_TIMEOUT};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::options::KubernetesArgs;
+use crate::cluster::workload::{items, text};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 

@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use super::GUIDES;
 use super::helm::Overrides;
-use super::keys::SEAL_SECRET;
-use super::objects::{
-    Objects, POD, STATEFUL_SET, annotation, is_observed, is_ready, is_terminating, label, name_of, pod_spec,
-};
+use super::objects::{Objects, POD, STATEFUL_SET};
 use super::progress::Look;
 use super::release::Release;
-use crate::cluster::rollout::rules::{is_held, pod_name};
 use crate::cluster::wait::RetryDeadline;
+use crate::cluster::workload::{
+    SEAL_SECRET, annotation, is_held, is_observed, is_outdated, is_ready, is_terminating, name_of, pod_name,
+    pod_spec,
+};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -79,7 +79,8 @@ impl Release<'_> {
         } else {
             self.upgrade(&Overrides { hold: Some(ids.clone()), gateway_image: None }, cx).await?;
         }
-        // Only now has the hook passed. Earlier, other keys could have harmed a region that it keeps.
+        // Only now has the hook passed. Earlier, other keys could have harmed a region that it
+        // keeps.
         self.apply_secrets(cx).await?;
 
         let mut notes = RetryDeadline::new(self.file.wait);
@@ -157,11 +158,6 @@ impl Release<'_> {
         let late = ids.iter().find(|id| !is_held_and_ready(id))?;
         Some(format!("the held pod {} is not ready", pod_name(*late)))
     }
-}
-
-/// Whether a pod is from an earlier template of its StatefulSet.
-fn is_outdated(pod: &Value, set: &Value) -> bool {
-    label(pod, "controller-revision-hash") != set["status"]["updateRevision"].as_str()
 }
 
 /// What the commits of a restore or a recovery change: each node's id, its hold and its seal keys.

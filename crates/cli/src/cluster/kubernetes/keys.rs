@@ -15,18 +15,15 @@ use serde_json::Value;
 
 use super::GUIDES;
 use super::kubectl::Kubectl;
-use super::objects::{Change, Objects, STATEFUL_SET, annotation, label, name_of, text};
+use super::objects::{Change, Objects, STATEFUL_SET};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::pi_region;
+use crate::cluster::workload::{SEAL_SECRET, annotation, label, name_of, seal_stages_of, text};
 use crate::context::unreadable;
 use crate::failure::{Failure, Result};
 
 /// The Secret that shows the namespace's CAs. Those of removed nodes keep earlier annotations.
 const GATEWAY_SECRET: &str = "pi-gateway-keys";
-/// The annotations with which a StatefulSet records its seal keys.
-pub(super) const SEAL_ANNOTATIONS: [&str; 2] = [SEAL_SECRET, SEAL_STAGES];
-pub(super) const SEAL_SECRET: &str = "secrets.pi/seal-secret";
-const SEAL_STAGES: &str = "secrets.pi/seal-stages";
 
 /// The keys that are rotated.
 #[derive(Clone, Copy)]
@@ -128,9 +125,7 @@ pub(super) async fn seal_direction(
 
     // The Secret is named by the hash of its seal keys, so the same name means the same keys.
     for set in sets.filter(|set| annotation(set, SEAL_SECRET) != generated["sealSecret"].as_str()) {
-        let Ok(present) = serde_json::from_str(annotation(set, SEAL_STAGES).unwrap_or_default()) else {
-            continue;
-        };
+        let Some(present) = seal_stages_of(set) else { continue };
         match direction(file, region, Kind::SealKey, &present, &wanted).await? {
             Direction::Forward => {}
             backward => return Ok(backward),

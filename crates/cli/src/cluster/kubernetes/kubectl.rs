@@ -9,10 +9,10 @@ use pi_types::terminal::shell_word;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::objects::{Objects, items, name_of, text};
+use super::objects::Objects;
 use super::program::{self, CALL_TIMEOUT};
 use crate::cluster::pi_region;
-use crate::cluster::rollout::rules::is_held;
+use crate::cluster::workload::{is_held, items, name_of, text};
 use crate::failure::{Failure, Result};
 
 /// The configuration of a node in its pod.

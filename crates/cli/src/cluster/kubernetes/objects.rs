@@ -1,12 +1,14 @@
-//! Reads Kubernetes objects, as kubectl lists them or as Helm renders them. The names and labels are
-//! those of the chart `deploy/helm/pi-secrets`.
+//! Reads Kubernetes objects, as kubectl lists them or as Helm renders them. The names and labels
+//! are those of the chart `deploy/helm/pi-secrets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pi_cluster_file::Kubernetes;
 use serde_json::Value;
 
-use crate::cluster::rollout::rules::{is_held, serves};
+use crate::cluster::workload::{
+    image, is_held, is_observed, is_ready, is_terminating, items, label, name_of, pod_spec, serves, text,
+};
 use crate::failure::{Failure, Result};
 
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
@@ -177,54 +179,4 @@ pub(super) fn trouble(pod: &Value) -> Option<String> {
         }
     }
     Some(format!("is {}, and not ready", text(&status["phase"])))
-}
-
-pub(super) fn is_ready(pod: &Value) -> bool {
-    has_condition(pod, "Ready") && !is_terminating(pod)
-}
-
-pub(super) fn is_terminating(pod: &Value) -> bool {
-    !pod["metadata"]["deletionTimestamp"].is_null()
-}
-
-pub(super) fn has_condition(object: &Value, kind: &str) -> bool {
-    items(&object["status"]["conditions"]).any(|it| it["type"] == kind && it["status"] == "True")
-}
-
-/// Whether the object's status describes its latest change.
-pub(super) fn is_observed(object: &Value) -> bool {
-    object["status"]["observedGeneration"] == object["metadata"]["generation"]
-}
-
-/// The `spec` of the pods of a StatefulSet, a Deployment or a Job.
-pub(super) fn pod_spec(workload: &Value) -> &Value {
-    &workload["spec"]["template"]["spec"]
-}
-
-/// The image of Pi's own container in a pod's `spec`.
-pub(super) fn image(spec: &Value) -> Option<&str> {
-    let is_own = |container: &&Value| ["node", "held", "gateway"].contains(&text(&container["name"]));
-    items(&spec["containers"]).find(is_own)?["image"].as_str()
-}
-
-pub(super) fn name_of(object: &Value) -> &str {
-    text(&object["metadata"]["name"])
-}
-
-pub(super) fn label<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
-    object["metadata"]["labels"][name].as_str()
-}
-
-pub(super) fn annotation<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
-    object["metadata"]["annotations"][name].as_str()
-}
-
-/// The items of a list that may be missing.
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-/// A string that may be missing.
-pub(super) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::objects::{GATEWAY, JOB, NODE, Objects, POD, ROLLOUT, has_condition, label, name_of};
+use super::objects::{GATEWAY, JOB, NODE, Objects, POD, ROLLOUT};
 use super::release::Release;
 use crate::cluster::wait::RetryDeadline;
+use crate::cluster::workload::{has_condition, label, name_of};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -53,7 +54,8 @@ impl Release<'_> {
         }
     }
 
-    /// Shows the log of a rollout Job until it has succeeded. Without a name, that is the newest Job.
+    /// Shows the log of a rollout Job until it has succeeded. Without a name, that is the newest
+    /// Job.
     pub(super) async fn follow_job(&self, name: Option<&str>, cx: &Context) -> Result {
         let mut log = Log::default();
         self.wait(async |objects| {

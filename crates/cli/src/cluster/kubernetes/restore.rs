@@ -1,6 +1,6 @@
 //! `pi cluster restore` in Kubernetes: replaces a region by a backup. The operator first gives the
-//! region's nodes new ids in the cluster file, and lists the old ids in `removed`. The new node with
-//! the lowest id, the *first node*, gets the backup. The steps are:
+//! region's nodes new ids in the cluster file, and lists the old ids in `removed`. The new node
+//! with the lowest id, the *first node*, gets the backup. The steps are:
 //!
 //! 1. Run the checks of `deploy`, show the consequences, and ask to confirm.
 //! 2. Generate, and save a backup of the old region if it answers.
@@ -9,7 +9,8 @@
 //! 5. End the hold. The chart's Job starts the first node, and adds the others.
 //!
 //! A repeated command starts over unless step 4 has finished, which [`restore::stage`] decides.
-//! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones run.
+//! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones
+//! run.
 //!
 //! **Invariant:** the backup goes only to an empty volume, and only while no other node of the
 //! namespace reports data.
@@ -33,7 +34,7 @@ use crate::cluster::generator::{self, Generator, Preview};
 use crate::cluster::options::RestoreArgs;
 use crate::cluster::restore::advice::Advice;
 use crate::cluster::restore::{RESTORE_FACTOR, confirm, generate_options, read_backup, undo};
-use crate::cluster::rollout::rules::pod_name;
+use crate::cluster::workload::pod_name;
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
 
@@ -262,7 +263,8 @@ impl Restore<'_> {
         let objects =
             kubectl.objects().await.map_err(|failure| self.release.failed("list the pods", &failure))?;
 
-        // The pods may not have answered before, and an interrupted run's restore may have ended since.
+        // The pods may not have answered before, and an interrupted run's restore may have ended
+        // since.
         let installed = Answer::Known(self.ask_nodes(&objects).await);
         match restore::stage(
             region,

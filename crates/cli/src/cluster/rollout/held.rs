@@ -20,10 +20,11 @@
 use jiff::Timestamp;
 use pi_cluster_file::Region;
 
-use super::rules::{Deployed, Release, unlisted};
-use super::values::{self, KEYS_GUIDE};
+use super::deployed::{Deployed, unlisted};
+use super::values::{self, KEYS_GUIDE, Release};
 use super::{RESTORE_GUIDE, restore_steps};
 use crate::cluster::file::ClusterFile;
+use crate::cluster::workload::{label, seal_stages_of};
 
 /// Whether a held release restores or recovers the region, so that the old nodes may be stopped.
 /// Otherwise the region continues, and the rules of an ordinary upgrade apply.
@@ -62,7 +63,7 @@ pub(super) fn starts_again(
 /// Refuses to stop the nodes of another region, which often have the same ids.
 fn check_same_region(region: &Region, deployed: &Deployed) -> Result<(), String> {
     for set in deployed.stateful_sets.values() {
-        let Some(other) = set["metadata"]["labels"]["region"].as_str() else { continue };
+        let Some(other) = label(set, "region") else { continue };
         if other != region.name.as_str() {
             return Err(format!(
                 "the release holds a node of region {}, but this namespace runs region {other}. Nothing was \
@@ -86,7 +87,7 @@ fn check_same_installation(
     let leaving = deployed.leaving(region);
     let sets = leaving.iter().map(|id| &deployed.stateful_sets[id]);
     let other_sets = sets.filter(|set| !release.has_seal_keys_of(set));
-    let mut recorded = other_sets.filter_map(values::seal_stages_of);
+    let mut recorded = other_sets.filter_map(seal_stages_of);
 
     let name = file.cluster.name.as_str();
     let difference = if let Some(other) = deployed.cluster_name.as_ref().filter(|other| *other != name) {

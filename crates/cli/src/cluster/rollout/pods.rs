@@ -9,6 +9,7 @@ use http::Method;
 use pi_cluster_file::{Kubernetes, Region};
 use serde_json::{Value, json};
 
+use crate::cluster::workload::{is_observed, is_outdated, is_terminating, name_of, pod_name, runs_node};
 use crate::failure::{Failure, Result};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -121,52 +122,17 @@ impl Namespace {
     }
 }
 
-/// The name of a node's only pod.
-pub(in crate::cluster) fn pod_name(id: u64) -> String {
-    format!("{}-0", Kubernetes::node_name(id))
-}
-
-/// Whether a node's server runs in a ready pod that is not terminating. A held pod is ready too,
-/// but has no server. A server without a leader is not ready.
-pub(in crate::cluster) fn serves(pod: &Value) -> bool {
-    let is_ready =
-        items(&pod["status"]["conditions"]).any(|it| it["type"] == "Ready" && it["status"] == "True");
-    is_ready && !is_held(&pod["spec"]) && pod["metadata"]["deletionTimestamp"].is_null()
-}
-
-/// Whether the `spec` of a pod, or of a StatefulSet's template, starts no server because the Helm
-/// value `hold` lists its node.
-pub(in crate::cluster) fn is_held(pod_spec: &Value) -> bool {
-    items(&pod_spec["containers"]).any(|it| it["name"] == "held")
-}
-
-/// Whether the pod's server has started, and does not wait after a crash.
-pub(super) fn runs_node(pod: &Value) -> bool {
-    let mut containers = items(&pod["status"]["containerStatuses"]);
-    containers.any(|it| it["name"] == "node" && it["state"]["running"].is_object())
-}
-
 /// `None` if the pod is being deleted, or Kubernetes has not seen the latest template yet.
 fn describe(set: &Value, pod: &Value) -> Option<Pod> {
-    let is_observed = set["status"]["observedGeneration"] == set["metadata"]["generation"];
-    if !is_observed || !pod["metadata"]["deletionTimestamp"].is_null() {
+    if !is_observed(set) || is_terminating(pod) {
         return None;
     }
 
     Some(Pod {
         uid: pod["metadata"]["uid"].as_str()?.to_owned(),
-        is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != set["status"]["updateRevision"],
+        is_outdated: is_outdated(pod, set),
         runs_node: runs_node(pod),
     })
-}
-
-/// The items of a list that may be missing.
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-pub(super) fn name_of(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
 fn failed(action: &str, error: &(dyn std::error::Error + 'static)) -> Failure {

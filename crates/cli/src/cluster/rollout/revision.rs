@@ -15,8 +15,9 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use super::pods::{JOBS, Namespace, PODS, SERVICES, STATEFUL_SETS, name_of};
+use super::pods::{JOBS, Namespace, PODS, SERVICES, STATEFUL_SETS};
 use super::{CHECK_WAIT, RETRY_AFTER};
+use crate::cluster::workload::name_of;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 

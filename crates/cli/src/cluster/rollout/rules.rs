@@ -6,29 +6,15 @@
 //! This file has the order of the rules, and those of an ordinary upgrade. `values` checks the
 //! chart's values, and `held` has the rules for a release that holds a node.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use jiff::Timestamp;
 use pi_cluster_file::Region;
 use pi_cluster_file::plan::{self, Observed};
-use serde_json::Value;
 
-pub(in crate::cluster) use super::pods::{is_held, pod_name, serves};
+pub(in crate::cluster) use super::deployed::Deployed;
+use super::deployed::unlisted;
 pub(in crate::cluster) use super::values::Release;
 use super::{held, restore_steps, values};
 use crate::cluster::file::ClusterFile;
-
-/// What a region's namespace has before the release is applied. The keys are node ids.
-pub(in crate::cluster) struct Deployed {
-    pub stateful_sets: BTreeMap<u64, Value>,
-    pub pods: BTreeMap<u64, Value>,
-    /// The nodes that have a volume.
-    pub claims: BTreeSet<u64>,
-    /// The cluster that the Jobs' credential names, in the Secret `pi-rollout`.
-    pub cluster_name: Option<String>,
-    /// The members as the leader reports them, or why it does not answer.
-    pub leader: Result<Observed, String>,
-}
 
 /// What the hook must do before an accepted release is applied.
 #[derive(Debug)]
@@ -39,27 +25,6 @@ pub(in crate::cluster) enum Verdict {
     Shrink(Box<Region>),
     /// Stop the nodes that are not in `nodes`, because the release is a restore or a recovery.
     StartAgain,
-}
-
-impl Deployed {
-    /// The nodes that have a StatefulSet.
-    pub(super) fn nodes(&self) -> BTreeSet<u64> {
-        self.stateful_sets.keys().copied().collect()
-    }
-
-    /// The deployed nodes whose StatefulSets the release deletes.
-    pub(super) fn leaving(&self, region: &Region) -> Vec<u64> {
-        self.stateful_sets.keys().copied().filter(|id| !region.nodes.contains_key(id)).collect()
-    }
-
-    pub(super) fn serves(&self, id: u64) -> bool {
-        self.pods.get(&id).is_some_and(serves)
-    }
-
-    /// Whether the release adds a StatefulSet to the deployed ones, or deletes one.
-    pub(super) fn changes_nodes(&self, region: &Region) -> bool {
-        !self.stateful_sets.is_empty() && !self.stateful_sets.keys().eq(region.nodes.keys())
-    }
 }
 
 /// Whether [`judge`] depends on the leader's answer. Otherwise the hook does not ask for it, so
@@ -109,11 +74,6 @@ fn check_no_old_volume_starts(region: &Region, deployed: &Deployed) -> Result<()
          Only if there is no later file, a failed upgrade has left those volumes. Add their ids to `removed`, \
          and run `pi cluster deploy -f cluster.toml`"
     ))
-}
-
-/// Those of `ids` that the cluster file has in neither `nodes` nor `removed`.
-pub(super) fn unlisted<'a>(region: &Region, ids: impl Iterator<Item = &'a u64>) -> Vec<u64> {
-    ids.copied().filter(|id| !region.nodes.contains_key(id) && !region.removed.contains(id)).collect()
 }
 
 /// The rules for a release after which the region continues with its data.

@@ -9,9 +9,9 @@ use pi_cluster_file::Region;
 use pi_cluster_file::stages::Stages;
 use serde_json::Value;
 
-use super::pods::runs_node;
+use super::deployed::Deployed;
 use super::restore_steps;
-use super::rules::Deployed;
+use crate::cluster::workload::{SEAL_SECRET, annotation, image, pod_spec, runs_node, seal_stages_of};
 
 pub(super) const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
 /// How long a new pod may need to get a machine, a volume and its image.
@@ -21,7 +21,8 @@ const POD_STARTS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 pub(in crate::cluster) struct Release {
     /// Whether the value `hold` lists a node.
     pub(super) is_held: bool,
-    /// The nodes' image. Compatibility with 0.13.0: its chart does not pass it.
+    /// The nodes' image.
+    /// Compatibility with 0.13.0: its chart does not pass it.
     pub(super) image: Option<String>,
     storage: Option<String>,
     storage_class: String,
@@ -55,20 +56,14 @@ impl Release {
 
     /// Whether a StatefulSet has the same seal keys. Their Secret is named by their hash.
     pub(super) fn has_seal_keys_of(&self, set: &Value) -> bool {
-        let present = &set["metadata"]["annotations"]["secrets.pi/seal-secret"];
-        self.seal_secret.as_ref().is_some_and(|secret| present == secret)
+        self.seal_secret.is_some() && annotation(set, SEAL_SECRET) == self.seal_secret.as_deref()
     }
-}
-
-/// The stages of the seal keys that a StatefulSet records.
-pub(super) fn seal_stages_of(set: &Value) -> Option<Stages> {
-    serde_json::from_str(set["metadata"]["annotations"]["secrets.pi/seal-stages"].as_str()?).ok()
 }
 
 /// The release's image, if a deployed node has another one.
 pub(super) fn new_image<'a>(release: &'a Release, deployed: &Deployed) -> Option<&'a str> {
-    let has = |set: &Value, image: &str| set["spec"]["template"]["spec"]["containers"][0]["image"] == image;
-    release.image.as_deref().filter(|image| !deployed.stateful_sets.values().all(|set| has(set, image)))
+    let all_have = |wanted| deployed.stateful_sets.values().all(|set| image(pod_spec(set)) == Some(wanted));
+    release.image.as_deref().filter(|wanted| !all_have(wanted))
 }
 
 /// Refuses another size or class of the volumes, because a StatefulSet's claim template cannot

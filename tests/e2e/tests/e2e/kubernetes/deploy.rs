@@ -1,5 +1,5 @@
-//! What `pi cluster deploy` and `restore` refuse in Kubernetes, with the real kubectl and Helm, and a
-//! control plane that runs no pods. `cargo xtask chart` tests the rollouts.
+//! What `pi cluster deploy` and `restore` refuse in Kubernetes, with the real kubectl and Helm, and
+//! a control plane that runs no pods. `cargo xtask chart` tests the rollouts.
 
 mod keys;
 mod operator;
