@@ -86,7 +86,7 @@ pub async fn restore_as_in_0_13(site: &mut Site<'_>) -> Result<()> {
 }
 
 async fn check_repetition_is_refused(site: &Site<'_>, variables: &str) -> Result<()> {
-    site.refused(&format!("{DEFINITIONS}\n{variables}\n{RESTORE}"), "this pod is not held").await.map(drop)
+    site.refused(&format!("{DEFINITIONS}\n{variables}\n{RESTORE}"), "do not restore again").await.map(drop)
 }
 
 /// Uninstalls the release, and installs it again with a held node.

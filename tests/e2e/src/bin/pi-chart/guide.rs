@@ -22,7 +22,8 @@ const PAGES: [&str; 12] = [
     "docs/reference/members.md",
 ];
 
-/// The first block below this `##` heading that contains `text`. It loses the indentation of a list.
+/// The first block below this `##` heading that contains `text`. It loses the indentation of a
+/// list.
 pub fn block(heading: &str, text: &str) -> Result<String> {
     for path in PAGES {
         let page = fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;

@@ -18,7 +18,8 @@ use crate::background::Background;
 use crate::pulls::Pulls;
 use crate::{bucket, gitops, guide};
 
-/// The command that applies the operator's files, for the stages that add an option or interrupt it.
+/// The command that applies the operator's files, for the stages that add an option or interrupt
+/// it.
 pub const DEPLOY: &str = "pi cluster deploy -f cluster.toml";
 /// Where the guides expect the chart of the package `pi-secrets`.
 const PACKAGED_CHART: &str = "/usr/share/pi-secrets/helm/pi-secrets";
@@ -232,7 +233,8 @@ impl<'a> Site<'a> {
         Ok(output)
     }
 
-    /// Saves the files, runs one command until `event` is complete, and then sends it SIGTERM. It must fail.
+    /// Saves the files, runs one command until `event` is complete, and then sends it SIGTERM. It
+    /// must fail.
     pub async fn interrupt(
         &self,
         command: &str,
