@@ -50,6 +50,8 @@ pub(super) struct Checked {
     pub rendered: Objects,
     /// The objects of Helm's last deployed revision. Empty with GitOps.
     pub previous: Objects,
+    /// The values that Helm will get. Null with GitOps.
+    pub values: Value,
     /// Whether the StatefulSets must forget their seal keys, for a step back.
     pub forgets_seal_keys: bool,
 }
@@ -67,7 +69,12 @@ impl Release<'_> {
         } else {
             self.check_helm(request, if forgets_seal_keys { Lookup::Off } else { Lookup::On }).await?
         };
-        let checked = Checked { rendered: rendered.objects, previous: previous.objects, forgets_seal_keys };
+        let checked = Checked {
+            rendered: rendered.objects,
+            values: rendered.values,
+            previous: previous.objects,
+            forgets_seal_keys,
+        };
 
         if has_earlier_ca
             && request.earlier_keys == EarlierKeys::Restore

@@ -25,7 +25,7 @@ use super::{GUIDES, program};
 use crate::cluster::file::{ClusterFile, record};
 use crate::cluster::generator::{self, Generator, Preview};
 use crate::cluster::options::DeployArgs;
-use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES, annotation, image, pod_name, pod_spec};
+use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES, annotation, image, pod_name, pod_spec, text};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -56,21 +56,25 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
 
     // New nodes come first, because the other regions' gateways dial them.
     plans.sort_by_key(|plan| !plan.changes_nodes());
-    let mut tasks = Vec::new();
     let outcome = program::until_interrupted(async {
         generator.generate(&args.generate_options(), cx).await?;
         if args.hold.is_empty() {
-            tasks = change(file, &plans, cx).await?;
+            change(file, &plans, cx).await
         } else {
-            tasks = hold(&plans[0], &BTreeSet::from_iter(args.hold.iter().copied()), cx).await?;
+            hold(&plans[0], &BTreeSet::from_iter(args.hold.iter().copied()), cx).await
         }
-        Ok(())
     })
     .await;
 
+    // A repeated run finds the objects already changed, so a failed one must name these tasks too.
+    let mut tasks = Vec::from_iter(plans.iter().flat_map(Plan::dns_tasks));
+    tasks.extend(outcome.iter().flatten().cloned());
+    if plans.iter().any(|plan| plan.changes_nodes_image() || plan.old_gateway_image().is_some()) {
+        tasks.push(format!("When all servers have the new image: {GUIDES}/upgrading.md#finalize-an-upgrade"));
+    }
     tasks.extend(generator.tasks());
     generator::print_tasks(&tasks, cx);
-    outcome
+    outcome.map(drop)
 }
 
 /// Steps 2 to 4. Returns the operator's tasks.
@@ -99,19 +103,21 @@ async fn change(file: &ClusterFile<'_>, plans: &[Plan<'_>], cx: &Context) -> Res
         kept_gateways.iter().filter(|plan| plan.release.is_gitops).for_each(|plan| plan.warn_of_order(cx));
     }
 
-    let mut tasks = Vec::from_iter(plans.iter().flat_map(Plan::tasks));
+    let mut tasks = Vec::from_iter(plans.iter().filter_map(Plan::commit_task));
     let deploy = format!("`pi cluster deploy -f {}`", file.quoted_path());
     if !has_all_regions {
-        let gateways = if kept_gateways.is_empty() { "" } else { ", and then the gateways' new image" };
-        tasks.push(format!("Deploy the other regions{gateways}: {deploy}"));
+        tasks.push(format!("Deploy the other regions: {deploy}"));
+    }
+    if !has_all_regions && !kept_gateways.is_empty() {
+        tasks.push(
+            "That also gives the gateways their new image. To change it earlier, set `gateway.image`"
+                .to_owned(),
+        );
     }
     if plans.iter().any(|plan| !plan.release.is_formed()) {
         tasks.push(format!("Form the new regions: `pi cluster form -f {} --wait 10m`", file.quoted_path()));
     }
     tasks.extend(plans.iter().filter_map(Plan::backup_task));
-    if plans.iter().any(Plan::changes_nodes_image) {
-        tasks.push(format!("When all servers have the new image: {GUIDES}/upgrading.md#finalize-an-upgrade"));
-    }
     Ok(tasks)
 }
 
@@ -122,7 +128,7 @@ async fn hold(plan: &Plan<'_>, ids: &BTreeSet<u64>, cx: &Context) -> Result<Vec<
     release.hold(ids, &plan.checked.rendered, cx).await?;
 
     let pod = pod_name(*ids.first().expect("a node is held"));
-    let recover = format!("exec {pod} -- pi-region recover --config {}", NODE_CONFIG);
+    let recover = format!("exec {pod} -- pi-region recover --config {NODE_CONFIG}");
     let edit = if release.is_gitops { "Remove the line `hold`, and start" } else { "Start" };
     Ok(vec![
         format!("For a recovery, see what it would lose: {}", release.kubectl.advice(&recover)),
@@ -140,6 +146,9 @@ impl<'a> Plan<'a> {
         cx: &Context,
     ) -> Result<Self> {
         let release = Release::open(file, region, &args.kubernetes, preview, cx).await?;
+        if let (Err(cause), true) = (&release.leader, release.has_unknown_ca) {
+            return Err(Failure::OtherCluster(cause.clone()));
+        }
         if release.is_formed() && !release.has_namespace {
             return Err(namespace_is_missing(&release));
         }
@@ -235,47 +244,54 @@ impl<'a> Plan<'a> {
         self.release.objects.nodes() != self.checked.rendered.nodes()
     }
 
-    fn changes_nodes_image(&self) -> bool {
-        let rendered = self.checked.rendered.of_nodes(STATEFUL_SET);
-        let wanted = rendered.values().find_map(|set| image(pod_spec(set)));
-        let present = self.release.objects.of_nodes(STATEFUL_SET);
-        self.release.is_formed() && present.values().any(|set| image(pod_spec(set)) != wanted)
+    /// The image that the values give to the nodes.
+    fn nodes_image(&self) -> Option<&str> {
+        self.checked.rendered.of_nodes(STATEFUL_SET).into_values().find_map(|set| image(pod_spec(set)))
     }
 
-    /// The image that the gateways serve with, if the values give them another.
+    fn changes_nodes_image(&self) -> bool {
+        let present = self.release.objects.of_nodes(STATEFUL_SET);
+        self.release.is_formed() && present.values().any(|set| image(pod_spec(set)) != self.nodes_image())
+    }
+
+    /// The image that the gateways keep until all nodes have the new one. `None` if their image
+    /// does not change, or if the operator has chosen it with the value `gateway.image`.
     fn old_gateway_image(&self) -> Option<&str> {
         let wanted = self.checked.rendered.gateways().and_then(|deployment| image(pod_spec(deployment)));
-        self.release
-            .objects
-            .running_gateway_image()
-            .filter(|it| self.release.is_formed() && Some(*it) != wanted)
+        let is_chosen =
+            wanted != self.nodes_image() || !text(&self.checked.values["gateway"]["image"]).is_empty();
+        if is_chosen || !self.release.is_formed() {
+            return None;
+        }
+        self.release.objects.running_gateway_image().filter(|running| Some(*running) != wanted)
     }
 
     fn warn_of_order(&self, cx: &Context) {
         cx.warn(&format!(
-            "the gateways of region {} would get their new image before all nodes have it. Set `gateway.image: {}` \
-             in {} for this commit, and remove it in a second one, when all regions are rolled out",
+            "the gateways of region {} would get their new image before all nodes have it. If that is a later \
+             release, set `gateway.image: {}` in {} for this commit. Remove it in a second one, when all regions \
+             are rolled out",
             self.release.region.name,
             self.old_gateway_image().unwrap_or_default(),
             self.release.helm.values_files()
         ));
     }
 
-    /// The first tasks in this region.
-    fn tasks(&self) -> Vec<String> {
+    fn commit_task(&self) -> Option<String> {
         let Release { file, helm, is_gitops, .. } = &self.release;
-        let mut tasks = Vec::new();
-        if *is_gitops {
-            tasks.push(format!(
+        is_gitops.then(|| {
+            format!(
                 "Commit and push {}, {} and {}, so that the GitOps tool applies them",
                 file.path.display(),
                 helm.generated_values(&file.beside("")).display(),
                 helm.values_files()
-            ));
-        }
-        tasks.extend(self.release.gateway_dns_task());
-        tasks.extend(self.release.node_dns_task().filter(|_| self.changes_nodes()));
-        tasks
+            )
+        })
+    }
+
+    fn dns_tasks(&self) -> impl Iterator<Item = String> {
+        let of_nodes = self.release.node_dns_task().filter(|_| self.changes_nodes());
+        self.release.gateway_dns_task().into_iter().chain(of_nodes)
     }
 
     fn backup_task(&self) -> Option<String> {

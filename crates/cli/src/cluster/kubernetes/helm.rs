@@ -2,7 +2,7 @@
 //! *revision*. The options here are common to Helm 3 and 4.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use pi_cluster_file::{Kubernetes, Region};
@@ -21,6 +21,8 @@ use crate::failure::{Failure, Result};
 
 /// The description of the revisions that these commands create. They have only the files' values.
 pub(super) const DESCRIPTION: &str = "pi cluster deploy";
+/// Their description if the command line has added values, which the next run would drop.
+const WITH_VALUES: &str = "pi cluster deploy, with further values";
 /// Longer than the ten minutes that the chart gives its hook.
 const HOOK_TIMEOUT: &str = "--timeout=11m";
 /// The chart's place below the prefix in which `pi` is installed, such as `/usr`.
@@ -130,7 +132,9 @@ impl Helm {
     /// Helm waits only for the hook, so that a slow rollout leaves no failed revision.
     fn upgrade_command(&self, dir: &Path, overrides: &Overrides) -> Command {
         let mut helm = self.with_values("upgrade", dir, overrides);
-        helm.args(["--install", HOOK_TIMEOUT, "--description", DESCRIPTION]).args(&self.further);
+        let description =
+            if self.further.iter().any(|word| gives_values(word)) { WITH_VALUES } else { DESCRIPTION };
+        helm.args(["--install", HOOK_TIMEOUT, "--description", description]).args(&self.further);
         helm
     }
 
@@ -189,6 +193,12 @@ impl Revision {
         }
         Ok(Self { objects, values: release["config"].take() })
     }
+}
+
+/// Whether an argument of Helm is an option such as `--set`, `-f` or `--reuse-values`.
+fn gives_values(word: &OsStr) -> bool {
+    let word = word.to_string_lossy();
+    ["--set", "-f", "--values", "--reuse-values", "--reset-then"].iter().any(|start| word.starts_with(start))
 }
 
 fn parse(json: &str) -> Result<Value> {

@@ -69,7 +69,7 @@ impl Drop for StopOnDrop {
 
 /// Drops `work` at Ctrl-C, SIGTERM or the loss of the terminal, so that a running Helm is stopped.
 /// The signals stay handled afterwards, so `work` must be the rest of the command.
-pub(super) async fn until_interrupted(work: impl Future<Output = Result>) -> Result {
+pub(super) async fn until_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let listen =
         |kind| signal(kind).map_err(|cause| Failure::local(format!("cannot handle signals: {cause}")));
     let mut interrupt = listen(SignalKind::interrupt())?;

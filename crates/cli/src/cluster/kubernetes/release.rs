@@ -41,6 +41,8 @@ pub(super) struct Release<'a> {
     pub objects: Objects,
     /// The members as the leader reports them, or why it does not answer.
     pub leader: Result<Observed, String>,
+    /// Whether nodes have answered that trust no CA of `keys`. `leader` then has that message.
+    pub has_unknown_ca: bool,
 }
 
 impl<'a> Release<'a> {
@@ -70,12 +72,41 @@ impl<'a> Release<'a> {
 
         let helm = Helm::new(file, (region, kubernetes), &kubectl, release_name(&objects), args)?;
 
-        let leader = ask_leader(file, region, preview, cx).await?;
+        // A restore must work with an outdated `keys`, which looks like another cluster's to the
+        // nodes.
+        let (leader, has_unknown_ca) = match ask_leader(file, region, preview, cx).await {
+            Err(Failure::OtherCluster(cause)) if objects.gateways().is_some() => (Err(cause), true),
+            answer => (answer?, false),
+        };
         if leader.is_err() && !objects.serving_nodes().is_empty() {
             // A pod stays ready for some seconds after its region has stopped.
             objects = kubectl.objects().await.map_err(unreadable)?;
         }
-        Ok(Self { file, region, kubectl, helm, is_gitops: kubernetes.gitops, has_namespace, objects, leader })
+
+        let is_gitops = kubernetes.gitops;
+        let this =
+            Self { file, region, kubectl, helm, is_gitops, has_namespace, objects, leader, has_unknown_ca };
+        this.check_runs_here()?;
+        Ok(this)
+    }
+
+    /// Refuses a namespace that has none of the answering members. It would get a second region of
+    /// this name, while the first one keeps serving.
+    fn check_runs_here(&self) -> Result {
+        let Ok(seen) = &self.leader else { return Ok(()) };
+        let is_here =
+            |id| [STATEFUL_SET, POD].iter().any(|kind| self.objects.of_nodes(kind).contains_key(id));
+        if seen.members.keys().any(is_here) {
+            return Ok(());
+        }
+        Err(Failure::local(format!(
+            "region {name} answers with the nodes {:?}, but they do not run in {}. Nothing was changed.\n\
+             If that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{name}], or add \
+             --kube-context NAME. To move the region there, take a backup, uninstall the region, and restore it",
+            Vec::from_iter(seen.members.keys()),
+            self.kubectl,
+            name = self.region.name
+        )))
     }
 
     /// Whether the region works, as far as its leader or Kubernetes shows.

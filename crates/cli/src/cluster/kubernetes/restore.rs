@@ -177,7 +177,7 @@ impl Restore<'_> {
         }
         confirm(region, self.args, cx)?;
 
-        program::until_interrupted(async {
+        self.change(cx, async {
             self.generator.generate(&generate_options(region, self.args.backup()), cx).await?;
             if answers {
                 let members =
@@ -204,12 +204,27 @@ impl Restore<'_> {
             return Ok(());
         }
 
-        program::until_interrupted(async {
+        self.change(cx, async {
             self.generator.generate(&[], cx).await?;
             self.release.apply_secrets(cx).await?;
             self.finish(" by an earlier run", cx).await
         })
         .await
+    }
+
+    /// Runs the steps that change something, and prints the tasks.
+    async fn change(&self, cx: &Context, steps: impl Future<Output = Result>) -> Result {
+        let outcome = program::until_interrupted(steps).await;
+
+        // A repeated run finds the objects already changed, so a failed one must name these tasks
+        // too.
+        let mut tasks = Vec::from_iter(self.release.gateway_dns_task());
+        tasks.extend(self.generator.tasks());
+        if outcome.is_ok() {
+            tasks.extend(self.tasks(cx));
+        }
+        generator::print_tasks(&tasks, cx);
+        outcome
     }
 
     /// Prints where the restore acts, what is lost and what comes back. Returns whether any node of
@@ -224,7 +239,7 @@ impl Restore<'_> {
         let operator = file.operator_context(cx);
         let mut revision = None;
         if !old_nodes.is_empty() && ClusterFile::is_configured(&operator) {
-            let status = FileRegion::brief_status(file, region, &operator).await?;
+            let status = FileRegion::brief_status(file, region, &operator).await.flatten();
             revision =
                 status.iter().flat_map(|it| &it.nodes).flat_map(|it| &it.status).map(|it| it.revision).max();
         }
@@ -245,6 +260,12 @@ impl Restore<'_> {
             cx.line(format!(
                 "Region {name} still answers. The command saves a backup of it before it stops a node."
             ));
+            if self.release.is_gitops {
+                cx.line(
+                    "Its changes between that backup and your commit stay only on the old volumes."
+                        .to_owned(),
+                );
+            }
         } else if let (Err(cause), false) = (leader, old_nodes.is_empty()) {
             let state = if self.release.serves() { "has ready pods, but does" } else { "does" };
             cx.warn(&format!("region {name} {state} not answer, so no backup of it is saved: {cause}"));
@@ -318,14 +339,14 @@ impl Restore<'_> {
         release.wait_for_gateways(cx).await?;
 
         cx.line(format!("region/{} restored from {}{when}", region.name, self.args.backup().display()));
-        generator::print_tasks(&self.tasks(cx), cx);
         Ok(())
     }
 
+    /// The tasks after a restore that has finished.
     fn tasks(&self, cx: &Context) -> Vec<String> {
         let Release { file, region, kubectl, objects, .. } = &self.release;
         let (path, name) = (file.quoted_path(), &region.name);
-        let mut tasks = Vec::from_iter(self.release.gateway_dns_task());
+        let mut tasks = Vec::new();
         if file.all_regions.len() > 1 {
             tasks.push(format!(
                 "Give the other regions' gateways the new nodes: `pi cluster deploy -f {path}`"
@@ -341,7 +362,6 @@ impl Restore<'_> {
                 self.release.deploy("")
             ));
         }
-        tasks.extend(self.generator.tasks());
         tasks.extend(undo::task(region, cx));
 
         let old = objects.of_nodes(CLAIM).into_keys().filter(|id| region.removed.contains(id));

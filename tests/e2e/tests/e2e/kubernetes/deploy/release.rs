@@ -58,6 +58,9 @@ async fn values_that_only_the_release_has_are_named_without_their_content() {
     // From now on, the files are the only source, so deleting a line is no mistake.
     operator.write("values.yaml", "image: localhost/pi:1\n");
     operator.ok("deploy").await;
+
+    operator.ok("pi cluster deploy -f cluster.toml --wait $WAIT --chart $CHART -- --no-hooks --set gateway.replicas=4").await;
+    operator.refused("deploy", &["values that your files lack: gateway.replicas"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

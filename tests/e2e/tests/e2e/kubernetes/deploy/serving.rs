@@ -89,8 +89,18 @@ async fn a_restore_needs_new_ids_the_right_installation_and_a_confirmation() {
         operator.refused("restore us.pibackup --yes", &["belongs to another installation"]).await;
         operator.ok("kubectl apply --server-side -f us-central1/secrets.yaml").await;
 
+        // Another Kubernetes cluster would get a second region, while this one keeps serving.
+        let other_cluster = ControlPlane::start(&[]).await.unwrap();
+        other_cluster.create_namespace("pi", &[]).await.unwrap();
+        for command in ["restore us.pibackup --yes", "deploy"] {
+            let elsewhere = format!("KUBECONFIG={} {command}", other_cluster.kubeconfig().display());
+            operator.refused(&elsewhere, &["answers with the nodes [1, 2, 3], but they do not run in"]).await;
+        }
+        drop(other_cluster);
+
         // No pod runs here, so the command ends after it has saved the region and held the node.
         let held = operator.ok("WAIT=10s restore us.pibackup --yes || echo exit $?").await;
+        assert_has(&held, &["Save a new copy of keys"]);
         assert_has(
             &held,
             &["region/us-central1 saved: ", "nodes = [7, 8, 9]", "pi-node-4-0 is not ready", "exit 3"],
