@@ -40,6 +40,12 @@ impl Expiry {
     pub const fn is_near(self, now_ms: i64) -> bool {
         now_ms >= self.warn_ms
     }
+
+    /// Whether a warning for `all` should name this certificate. The one that ends first may be a
+    /// healthy one with a short lifetime, while a later one needs its renewal.
+    pub(super) fn explains(self, all: Self, now_ms: i64) -> bool {
+        self == all || (self.end_ms == all.end_ms && self.is_near(now_ms))
+    }
 }
 
 #[cfg(test)]
@@ -70,6 +76,15 @@ mod tests {
             let left_ms = [end_ms, end_ms / 3, end_ms / 5, 0];
             assert_eq!(left_ms.map(warns_with), [false, false, true, true], "{hours} hours");
         }
+    }
+
+    #[test]
+    fn a_warning_does_not_name_a_healthy_certificate_that_merely_ends_first() {
+        let (public, own) =
+            (Expiry::of(-30 * DAY_MS, 60 * DAY_MS), Expiry::of(-1_700 * DAY_MS, 120 * DAY_MS));
+        let all = public.earliest(own);
+        assert!(all.is_near(0));
+        assert_eq!([0, 50 * DAY_MS].map(|now_ms| public.explains(all, now_ms)), [false, true]);
     }
 
     #[test]

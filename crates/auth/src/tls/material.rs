@@ -197,11 +197,12 @@ impl Material {
         self.trust()?.watched.iter().map(|it| it.expiry).reduce(Expiry::earliest)
     }
 
-    /// The subject and the file of the certificate or CA that ends with `expiry`.
+    /// The subject and the file of the certificate or CA that ends with `expiry`, unless the
+    /// warning is that of another one.
     pub fn name_of(&self, expiry: Expiry) -> Option<String> {
         let Loaded { trust, local } = &**self.current.load();
         let mut all = local.iter().flat_map(|it| &it.watched).chain(trust.iter().flat_map(|it| &it.watched));
-        all.find(|it| it.expiry.end_ms == expiry.end_ms).map(|it| it.name.clone())
+        all.find(|it| it.expiry.explains(expiry, time::now_ms())).map(|it| it.name.clone())
     }
 
     /// A warning if a part of the CA file or of the chain is [skipped](pem::skipped).
