@@ -182,7 +182,8 @@ async fn refill_namespace(site: &Site<'_>) -> Result<()> {
 
 /// Returns the name of the empty region's backup.
 async fn form_again_by_mistake(site: &Site<'_>) -> Result<String> {
-    site.run(&format!("rm formed/us-central1; {DEPLOY}")).await?;
+    // Both the record and the removed nodes show that the region is not new.
+    site.run(&format!("rm formed/us-central1; sed -i /^removed/d cluster.toml; {DEPLOY}")).await?;
     site.run("pi cluster form -f cluster.toml --wait 10m").await?;
     refill_namespace(site).await?;
     run_now(site).await
