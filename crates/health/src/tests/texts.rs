@@ -70,7 +70,10 @@ fn a_remedy_has_the_commands_of_the_regions_setup() {
             expiring,
             ["`pi-region cert node --region eu --node-id 2", "`pi cluster deploy -f FILE`", "`helm upgrade`"],
         ),
-        (full, ["`pi cluster replace-node 2 -r eu`", "`pi cluster deploy -f FILE`", "move 2 to `removed`"]),
+        (
+            full,
+            ["`pi cluster replace-node 2 -r eu`", "`pi cluster deploy -f FILE`", "claim data-pi-node-2-0"],
+        ),
         (refused, ["`systemctl reload pi-region`", "`pi cluster deploy -f FILE`", "`helm upgrade`"]),
     ] {
         for (setup, part) in [Setup::SingleCommands, Setup::ClusterFile, Setup::Chart].into_iter().zip(parts)

@@ -7,6 +7,7 @@ use pi_e2e::files::{paths_below, root};
 
 /// A valid value for each placeholder that cannot be a number.
 const SAMPLES: &[(&str, &str)] = &[
+    ("--hold ID", "--hold 1"),
     ("cluster {verb} -r {self}", "cluster add-node"),
     ("rotate {} {} {}", "rotate ca add FILE"),
     ("pi {path}", "pi version"),
