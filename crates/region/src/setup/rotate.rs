@@ -143,6 +143,10 @@ impl Rotation<'_> {
 
     /// The line with the commands that bring a step to the servers.
     fn how_to_install(&self) -> String {
-        self.directory.next_step(if self.options.step == Step::Abandon { " --step-back" } else { "" })
+        // A seal key concerns only its region's Helm release, and another region may be down.
+        let only = self.options.region.filter(|_| self.directory.cluster.has_several_releases());
+        let region = only.map(|name| format!(" -r {name}")).unwrap_or_default();
+        let step_back = if self.options.step == Step::Abandon { " --step-back" } else { "" };
+        self.directory.next_step(&format!("{region}{step_back}"))
     }
 }

@@ -245,10 +245,13 @@ async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
     cluster.roll_out(&["--new"]).await.unwrap();
     let formed = run(&cluster, "form", &[], Exit::Partial).await;
     assert_eq!(formed.out, format!("region/{EU} formed\n"));
-    assert_has(&formed.err, &["records that it was formed", "`pi-region restore`", "--again -r us-central1"]);
+    assert_has(
+        &formed.err,
+        &["records that it was formed", "`pi cluster restore -f", "--again -r us-central1"],
+    );
     assert_has(
         &run(&cluster, "apply", &[], Exit::Partial).await.err,
-        &["never forms a region", "`pi-region restore`"],
+        &["never forms a region", "`pi cluster restore -f"],
     );
 
     // Without the record, removed nodes show that the region is not new.

@@ -132,7 +132,10 @@ async fn a_region_changes_its_members_and_seal_key_and_is_restored_while_the_oth
 
         for step in ["add", "activate", "retire"] {
             let next = cluster.ok(&format!("pi-region rotate seal-key {step} cluster.toml -r {EU}")).await;
-            assert!(next.contains("apply eu-west1/secrets.yaml") && !next.contains(US), "{next}");
+            assert!(
+                next.contains("`pi cluster deploy -f cluster.toml -r eu-west1`") && !next.contains(US),
+                "{next}"
+            );
             cluster.roll_out(EU).await;
         }
         cluster.await_password(EU_GATEWAY, EU, "first-password").await;

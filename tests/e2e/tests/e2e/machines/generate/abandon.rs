@@ -278,7 +278,7 @@ async fn abandon_gives_the_chart_its_earlier_seal_keys_and_no_further_file() {
     let before = read();
     for kind in ["seal-key", "ca"] {
         assert_succeeds(&run_rotate(&cluster, &format!("{kind} add --force")).await, "Next:");
-        assert_succeeds(&run_rotate(&cluster, &format!("{kind} abandon --force")).await, "the chart's check");
+        assert_succeeds(&run_rotate(&cluster, &format!("{kind} abandon --force")).await, "--step-back`");
         assert!(read() == before, "{kind}");
     }
 }
