@@ -118,6 +118,12 @@ async fn change(file: &ClusterFile<'_>, plans: &[Plan<'_>], cx: &Context) -> Res
         tasks.push(format!("Form the new regions: `pi cluster form -f {} --wait 10m`", file.quoted_path()));
     }
     tasks.extend(plans.iter().filter_map(Plan::backup_task));
+    if plans.iter().any(|plan| !plan.release.objects.held_nodes().is_empty()) {
+        tasks.push(format!(
+            "If this has finished a restore or a recovery, repeat the revocations and the other changes that it \
+             has lost: {GUIDES}/backups.md#what-a-restore-undoes"
+        ));
+    }
     Ok(tasks)
 }
 
