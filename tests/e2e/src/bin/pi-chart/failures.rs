@@ -82,7 +82,11 @@ pub async fn uninstall_after_refusal(site: &Site<'_>) -> Result<()> {
     let commands = guide::block(UNINSTALL, "uninstall")?;
     let (helm, rest) = commands.split_once('\n').unwrap_or_default();
     site.run(helm).await?;
-    let is_gone = format!("left=$({OBJECTS}); grep -e pi-node -e pi-rollout <<<$left || echo gone");
+
+    // A refusal leaves the last rollout Job alone. It is complete, and the next command deletes it.
+    let running = "kubectl get pods -n pi --field-selector status.phase!=Succeeded -o name";
+    let nodes = "kubectl get statefulsets,services -n pi -o name";
+    let is_gone = format!("left=$({nodes}; {running}); grep -e pi-node -e pi-rollout <<<$left || echo gone");
     site.await_output(&is_gone, "gone").await?;
 
     site.run(rest).await?;
