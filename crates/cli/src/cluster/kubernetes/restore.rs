@@ -12,8 +12,8 @@
 //! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones
 //! run.
 //!
-//! **Invariant:** the backup goes only to an empty volume, and only while no other node of the
-//! namespace reports data.
+//! **Invariant:** the backup goes only to an empty volume, and only while none of the other new
+//! nodes reports data. So a second run with another backup never leaves two restored nodes.
 
 use std::collections::BTreeSet;
 
