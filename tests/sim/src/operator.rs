@@ -64,10 +64,11 @@ impl Operator {
         self.waiting.lock().push(job);
     }
 
-    /// Whether all orders are finished.
+    /// Whether all orders are finished, and the world has taken the members that they have retired.
+    /// Until then, it would choose a former member for the next change.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.open.load(Ordering::Relaxed) == 0
+        self.open.load(Ordering::Relaxed) == 0 && self.retired.lock().is_empty()
     }
 
     /// Takes the members that were replaced or removed since the last call.
