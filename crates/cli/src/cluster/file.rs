@@ -160,8 +160,13 @@ impl<'a> ClusterFile<'a> {
 
     /// Opens an operator's session for one region, and checks that it is for the file's cluster.
     pub(super) async fn open(&self, region: &Region, cx: &Context) -> Result<Session> {
+        self.open_within(self.wait, region, cx).await
+    }
+
+    /// Like [`Self::open`], but retries for `limit` instead of `--wait`.
+    async fn open_within(&self, limit: Duration, region: &Region, cx: &Context) -> Result<Session> {
         let cx = &cx.in_regions(vec![region.name.to_string()]);
-        let mut retry = RetryDeadline::new(self.wait);
+        let mut retry = RetryDeadline::new(limit);
         let session = loop {
             match Session::open_as(Side::Operator, cx).await {
                 Ok(session) => break session,

@@ -52,8 +52,9 @@ impl<'a> FileRegion<'a> {
         question: impl AsyncFnOnce(&FileRegion<'_>) -> Result<T>,
     ) -> Result<Result<T>> {
         let ask = async {
-            match FileRegion::open(file, region, cx).await {
-                Ok(target) => match question(&target).await {
+            // Only the timeout below ends the retries. Their own error would end the command.
+            match file.open_within(Duration::MAX, region, cx).await {
+                Ok(session) => match question(&FileRegion { file, region, session }).await {
                     Err(failure @ Failure::OtherCluster(_)) => Err(failure),
                     answer => Ok(answer),
                 },
@@ -63,8 +64,7 @@ impl<'a> FileRegion<'a> {
             }
         };
 
-        // `open` retries for `file.wait`, and then fails with an error that would end the command.
-        // So give up after at most half of that time, and report only that there is no answer.
+        // A short `--wait` shortens this wait too.
         let limit = if file.is_formed(region) { BRIEF_WAIT } else { BRIEF_WAIT_IF_NEW };
         let limit = limit.min(file.wait / 2);
         let no_answer = || Failure::local(format!("the region does not answer within {} s", limit.as_secs()));
