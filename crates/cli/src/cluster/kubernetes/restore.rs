@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use pi_cluster_file::Kubernetes;
 use pi_cluster_file::restore::{self, Answer, Backup, Edit, Evidence, InstalledNode, Stage};
 use pi_types::terminal::shell_path;
 
@@ -95,7 +96,7 @@ impl Restore<'_> {
             && objects.nodes().contains(&self.first)
             && !objects.held_nodes().contains(&self.first);
         let earlier = recorded.iter().chain(&region.removed).chain(self.backup.members.keys());
-        if is_unknown && earlier.max() < Some(&self.first) {
+        if is_unknown && earlier.max() < Some(&self.first) && self.first_node_has_secret().await? {
             nodes = self.wait_for_first_node(cx).await?;
         }
 
@@ -116,6 +117,14 @@ impl Restore<'_> {
 
         let evidence = Evidence { used_ids, installed: Answer::Known(nodes), serving: Vec::new() };
         Ok(restore::stage(region, &self.backup, &evidence))
+    }
+
+    /// Without its Secret, the first node has never started. A GitOps tool creates such a pod if
+    /// the new ids are pushed before step 3 has applied the Secrets.
+    async fn first_node_has_secret(&self) -> Result<bool> {
+        let found = self.release.kubectl.get(&["secret", &Kubernetes::node_name(self.first)]).await;
+        let found = found.map_err(|failure| self.release.failed("read a Secret", &failure))?;
+        Ok(!found.is_empty())
     }
 
     /// What the pods of the file's nodes report, as far as they answer.

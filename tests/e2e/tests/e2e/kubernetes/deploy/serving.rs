@@ -108,3 +108,25 @@ async fn a_restore_needs_new_ids_the_right_installation_and_a_confirmation() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_waits_for_a_silent_new_node_only_if_that_could_ever_start() {
+    in_sandbox(async |sandbox| {
+        let (mut region, operator) = serving_region(sandbox).await;
+        operator.ok("pi --config config cluster backup --output us.pibackup").await;
+        region.stop(US);
+
+        // The new ids are applied without `hold` and without their Secrets, as by an early commit.
+        operator.edit("nodes = [1, 2, 3]", "nodes = [4, 5, 6]\nremoved = [1, 2, 3]");
+        operator
+            .ok("pi-region generate cluster.toml --backup us.pibackup
+                 helm upgrade pi $CHART -n pi -f us-central1/values.yaml -f values.yaml --no-hooks")
+            .await;
+        let restore = "WAIT=1s restore us.pibackup --dry-run";
+        assert_has(&operator.ok(restore).await, &["would be restored"]);
+
+        operator.ok("kubectl apply --server-side -f us-central1/secrets.yaml").await;
+        operator.refused(restore, &["pi-node-4-0 does not answer, and may have restored data"]).await;
+    })
+    .await;
+}
