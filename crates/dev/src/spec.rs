@@ -125,7 +125,10 @@ impl Spec {
     }
 
     /// The listen address of the node that advertises `known`.
-    pub(crate) fn listen(&self, known: &str) -> Result<SocketAddr> {
+    ///
+    /// # Errors
+    /// `known` is not an IP address with a port.
+    pub fn listen(&self, known: &str) -> Result<SocketAddr> {
         let known: SocketAddr = known.parse()?;
         Ok(SocketAddr::new(known.ip(), known.port() + self.behind))
     }

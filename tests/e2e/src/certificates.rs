@@ -69,7 +69,12 @@ fn put(text: &[u8], path: &Path) -> Result<()> {
 /// starting would read the new files directly and never log a reload.
 async fn await_started(cluster: &Cluster) -> Result<()> {
     for process in cluster.processes().iter().filter(|it| it.role != Role::Kubelet) {
-        let listens = || async { TcpStream::connect(&process.address).await.ok() };
+        // A node may be behind a proxy, which accepts connections even while the node is down.
+        let address = match process.role {
+            Role::Region => cluster.spec().listen(&process.address)?,
+            _ => process.address.parse()?,
+        };
+        let listens = || async { TcpStream::connect(address).await.ok() };
         eventually(&format!("{} listens", process.name()), listens).await?;
     }
     Ok(())
