@@ -64,8 +64,8 @@ impl Operator {
         self.waiting.lock().push(job);
     }
 
-    /// Whether all orders are finished, and the world has taken the members that they have retired.
-    /// Until then, it would choose a former member for the next change.
+    /// Whether all orders are finished, and [`Self::retired`] has reported every removed node.
+    /// Before that, the simulation could still choose a removed node for its next fault.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.open.load(Ordering::Relaxed) == 0 && self.retired.lock().is_empty()

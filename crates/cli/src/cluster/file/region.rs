@@ -52,7 +52,7 @@ impl<'a> FileRegion<'a> {
         question: impl AsyncFnOnce(&FileRegion<'_>) -> Result<T>,
     ) -> Result<Result<T>> {
         let ask = async {
-            // Only the timeout below ends the retries. Their own error would end the command.
+            // Retry until the timeout below. If `open_within` gave up, the command would fail.
             match file.open_within(Duration::MAX, region, cx).await {
                 Ok(session) => match question(&FileRegion { file, region, session }).await {
                     Err(failure @ Failure::OtherCluster(_)) => Err(failure),

@@ -12,8 +12,8 @@
 //! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones
 //! run.
 //!
-//! **Invariant:** the backup goes only to an empty volume, and only while none of the other new
-//! nodes reports data. So a second run with another backup never leaves two restored nodes.
+//! **Invariant:** step 4 never overwrites data, and never creates a second restored node. It first
+//! asks the pods of all new nodes, and restores only if none of them reports data.
 
 use std::collections::BTreeSet;
 
@@ -119,8 +119,8 @@ impl Restore<'_> {
         Ok(restore::stage(region, &self.backup, &evidence))
     }
 
-    /// Without its Secret, the first node has never started. A GitOps tool creates such a pod if
-    /// the new ids are pushed before step 3 has applied the Secrets.
+    /// Whether the first node's Secret exists. Its pod cannot start without it, and so has no data.
+    /// That happens with GitOps if the operator pushes the new ids before step 3.
     async fn first_node_has_secret(&self) -> Result<bool> {
         let found = self.release.kubectl.get(&["secret", &Kubernetes::node_name(self.first)]).await;
         let found = found.map_err(|failure| self.release.failed("read a Secret", &failure))?;
