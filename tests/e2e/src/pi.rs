@@ -72,6 +72,7 @@ impl Pi {
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("HOME", self.config.parent().unwrap_or(Path::new("/")))
             .env("PI_CONFIG", &self.config)
+            .envs([pi_test_report::CLOSED_PROXY])
             // A test that runs with another clock passes it on.
             .envs(std::env::var_os("LD_PRELOAD").map(|library| ("LD_PRELOAD", library)))
             .stdin(Stdio::null());

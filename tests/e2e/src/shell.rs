@@ -76,7 +76,7 @@ impl Shell {
         let mut command = Command::new("sh");
         command.args(["-c", line]).current_dir(self.home.path()).env_clear();
         command.env("PATH", path_with_programs()).env("HOME", self.home.path());
-        command.env("LD_PRELOAD", &self.slow_clock);
+        command.env("LD_PRELOAD", &self.slow_clock).envs([pi_test_report::CLOSED_PROXY]);
         execute(command.env("TENANT", &self.tenant).env("COLUMNS", "100"))
     }
 }

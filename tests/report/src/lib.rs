@@ -22,6 +22,9 @@ pub const SEED: &str = "PI_TEST_SEED";
 pub const STATIC_BIN_DIR: &str = "PI_STATIC_BIN_DIR";
 /// The variable in which xtask names the directory of a release's programs.
 pub const RELEASED_BIN_DIR: &str = "PI_RELEASED_BIN_DIR";
+/// The proxy for programs under test, at which nothing listens. `pi secret rotate` calls the
+/// registry that a secret names, and this variable keeps it from every host but loopback.
+pub const CLOSED_PROXY: (&str, &str) = ("HTTPS_PROXY", "http://127.0.0.1:1");
 
 /// The seed of the calling test: the value of [`SEED`], or else `recorded`. It is reported too.
 ///

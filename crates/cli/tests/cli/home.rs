@@ -67,7 +67,7 @@ impl Home {
 
     fn program(&self, name: &str) -> Command {
         let mut command = Command::new(name);
-        command.env_clear().env("HOME", self.directory.path());
+        command.env_clear().env("HOME", self.directory.path()).envs([pi_test_report::CLOSED_PROXY]);
         #[cfg(target_os = "linux")]
         command.env("LD_PRELOAD", clock_without_pauses());
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).envs(self.vars.clone());

@@ -9,6 +9,9 @@ use crate::site::Site;
 use crate::stages::{UID, UNINSTALL};
 use crate::{guide, restores};
 
+/// Keeps a rotation from calling a registry. kubectl must not get this variable.
+const CLOSED_PROXY: &str = "HTTPS_PROXY=http://127.0.0.1:1";
+
 const ADD: &str = "Add a region";
 /// The guide's two contexts both lead to the one Kubernetes cluster.
 const CREATE_CONTEXTS: &str = r"
@@ -81,8 +84,10 @@ async fn replace_a_node(site: &mut Site<'_>) -> Result<()> {
 async fn restore(site: &mut Site<'_>) -> Result<()> {
     site.run(&in_second_region(restores::TAKE_BACKUP)).await?;
     let login = "--docker-server=registry.example.com --docker-password-stdin";
-    site.run(&format!("echo wrong | pi --config acme.yaml secret rotate regcred -r eu-west1 {login}"))
-        .await?;
+    site.run(&format!(
+        "echo wrong | {CLOSED_PROXY} pi --config acme.yaml secret rotate regcred -r eu-west1 {login}"
+    ))
+    .await?;
 
     site.second_region = Some("nodes = [5, 6, 7]\nremoved = [1, 2, 3, 4]");
     site.save()?;
@@ -117,7 +122,7 @@ async fn rotate_through_each_gateway(site: &Site<'_>, round: &str) -> Result<()>
         let pi = format!("pi --config acme.yaml --server {gateway}");
         let password = format!("password-{round}-{number}");
         let login = "regcred --docker-server=registry.example.com --docker-password-stdin";
-        site.run(&format!("echo {password} | {pi} secret rotate {login}")).await?;
+        site.run(&format!("echo {password} | {CLOSED_PROXY} {pi} secret rotate {login}")).await?;
 
         for region in ["us-central1", "eu-west1"] {
             let payload = site.output(&format!("{pi} secret get regcred --reveal -r {region}")).await?;

@@ -162,7 +162,11 @@ impl Bench {
 
         let mut pi = program("pi");
         pi.args(self.filled(line).split_whitespace()).current_dir(&home).stdin(Stdio::null());
-        pi.env_clear().env("HOME", &home).env("DOCKER_CONFIG", &home).env("PI_CONFIG", "config");
+        pi.env_clear()
+            .envs([pi_test_report::CLOSED_PROXY])
+            .env("HOME", &home)
+            .env("DOCKER_CONFIG", &home)
+            .env("PI_CONFIG", "config");
 
         // With the region of a context, a change also asks other regions, and may not await them.
         let output = pi.env("PI_REGION", "us").output().unwrap();

@@ -8,7 +8,8 @@ use pi_e2e::files::root;
 use pi_e2e::helm::{EU_GATEWAY, US_GATEWAY};
 use pi_e2e::{ControlPlane, EU, Exit, Releases, Supervised, US, assert_has, eventually, in_sandbox, python};
 
-const ROTATE: &str = "pi secret rotate regcred --docker-server=registry.test --docker-password-stdin";
+/// The proxy keeps the rotation from calling a registry. kubectl must not get it.
+const ROTATE: &str = "HTTPS_PROXY=http://127.0.0.1:1 pi secret rotate regcred --docker-server=registry.test --docker-password-stdin";
 
 /// Starts the tenant's `pi` with one gateway.
 fn start_pi(cluster: &Releases, gateway: &str, line: &str) -> Supervised {
