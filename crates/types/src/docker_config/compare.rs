@@ -1,5 +1,7 @@
 //! Compares the logins of payloads, whatever their spelling, without revealing them.
 
+use std::collections::BTreeSet;
+
 use super::address::registry;
 use super::read::{RawEntry, registry_entries};
 use super::summary;
@@ -28,4 +30,24 @@ impl OpaqueLogin {
             && self.0.identity_token == other.identity_token
             && self.0.registry_token == other.registry_token
     }
+}
+
+/// The registries whose login `new` adds to `old`, removes or changes, as [`OpaqueLogin::registry`]
+/// spells them.
+pub fn changed_registries(old: &[u8], new: &[u8]) -> Vec<String> {
+    let logins_of = |payload| {
+        let logins = OpaqueLogin::all_of(payload).unwrap_or_default();
+        Vec::from_iter(logins.into_iter().map(|login| (login.registry(), login)))
+    };
+    let (old, new) = (logins_of(old), logins_of(new));
+
+    let mut changed = BTreeSet::new();
+    for (logins, others) in [(&old, &new), (&new, &old)] {
+        for (registry, login) in logins {
+            if !others.iter().any(|(its_registry, other)| its_registry == registry && other.same_as(login)) {
+                changed.insert(registry.clone());
+            }
+        }
+    }
+    changed.into_iter().collect()
 }

@@ -60,6 +60,25 @@ pub fn with_date(
     Ok(document.to_bytes())
 }
 
+/// Gives each undated login of `new` the date that the same login has in `old`. The result may
+/// exceed the size limit.
+pub fn with_dates_of(old: &[u8], new: &[u8]) -> Zeroizing<Vec<u8>> {
+    let document = serde_json::from_slice(old).unwrap_or(Node::Null);
+    let stored = logins_of(old);
+
+    let mut dated = Zeroizing::new(new.to_vec());
+    for login in logins_of(new).iter().filter(|login| login.date_ms.is_none()) {
+        let same = find(&stored, &login.key).filter(|it| it.login() == login.login() && it.date_ms.is_some());
+        let date = same.and_then(|same| document.get("auths")?.get(&same.key)?.get(MEMBER));
+        if let Some(Node::String(date)) = date
+            && let Ok(payload) = with_date(&dated, Some(&login.key), Some(date))
+        {
+            dated = payload;
+        }
+    }
+    dated
+}
+
 /// The addresses whose login has a date in `old`, and none in `new`. An address is `None` if it is
 /// not safe to show. The result does not depend on any password.
 pub fn removed_dates(old: &[u8], new: &[u8]) -> Vec<Option<String>> {

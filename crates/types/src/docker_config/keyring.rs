@@ -32,6 +32,8 @@ pub struct Entry {
     pub payload: usize,
     /// Whether the entry has a token in place of its password. A kubelet ignores the token.
     pub has_only_a_token: bool,
+    /// Whether the entry's field `username` or `password` differs from `auth`, which alone is used.
+    pub contradicts_auth: bool,
     username: Zeroizing<String>,
     password: Zeroizing<String>,
 }
@@ -82,6 +84,7 @@ impl Keyring {
             let Some(index_key) = index_key(&raw.key) else { continue };
             let entry = Entry {
                 has_only_a_token: raw.has_only_a_token(),
+                contradicts_auth: raw.contradicts_auth,
                 registry_key: raw.key,
                 payload: number,
                 username: raw.username,

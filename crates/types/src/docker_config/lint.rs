@@ -134,7 +134,7 @@ fn typos_in(entry: &RawEntry) -> impl Iterator<Item = String> {
 }
 
 /// Describes a character that is probably accidental. Registries compare credentials exactly.
-fn typo(text: &str) -> Option<&'static str> {
+pub fn typo(text: &str) -> Option<&'static str> {
     const INVISIBLE: &str = "contains an invisible character, such as a zero-width or non-breaking space. If \
                              that is a mistake, copy the text again from its source";
 

@@ -122,20 +122,27 @@ impl Logins {
     /// Removes every spelling of a registry, and with Docker Hub also the account's tokens. Returns
     /// whether there was such an entry.
     pub fn remove(&mut self, address: &str) -> bool {
+        let is_hub = same_registry(address, DEFAULT_SERVER);
+        self.retain(|key| !(same_registry(key, address) || (is_hub && is_account_token(key))))
+    }
+
+    /// Keeps only the entries whose address passes the test. Returns whether it removed any.
+    pub fn retain(&mut self, is_kept: impl Fn(&str) -> bool) -> bool {
         let before = self.entries.len();
-        self.entries.retain(|(key, _)| !same_registry(key, address));
-        if same_registry(address, DEFAULT_SERVER) {
-            self.entries.retain(|(key, _)| !is_account_token(key));
-        }
+        self.entries.retain(|(key, _)| is_kept(key));
         self.entries.len() < before
+    }
+
+    /// The payload's bytes, which may exceed the limit.
+    pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
+        let mut fields = self.other_fields.clone();
+        fields.insert(self.position, (AUTHS.to_owned().into(), Node::Map(self.entries.clone())));
+        Node::Map(fields).to_bytes()
     }
 
     /// The payload's bytes, [shortened](shorten()) if they exceed the limit.
     pub fn to_payload(&self) -> Result<Zeroizing<Vec<u8>>, Invalid> {
-        let mut fields = self.other_fields.clone();
-        fields.insert(self.position, (AUTHS.to_owned().into(), Node::Map(self.entries.clone())));
-
-        let bytes = Node::Map(fields).to_bytes();
+        let bytes = self.to_bytes();
         if bytes.len() <= PAYLOAD_BYTES_MAX { Ok(bytes) } else { Ok(shorten(&bytes)?.bytes) }
     }
 }
