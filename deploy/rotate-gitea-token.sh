@@ -244,11 +244,16 @@ prepare_new_token() {
 
 # Stores the new token, whose name is $1, in every secret that has the old login.
 store_token() {
-    local shown ending username
+    local shown ending username logins regions
     shown=$(registry_token_ending "$1")
     [[ $shown ]] || fail "the registry does not list the new token $1, so the job could never revoke it"
     read -r ending username <<<"$shown"
     [[ $ending != '?' ]] || save "$(ending_file "$1")" new_ending
+
+    # The secret is changed last, so an earlier run that has reached it has finished the rotation.
+    logins=$(secret_logins)
+    regions=$(regions_without "$logins" "$(new_ending)")
+    [[ $regions ]] || return 0
 
     log "storing the token $1${username:+ of the user $username} in Pi"
     pi secret rotate "$SECRET" --docker-server="$registry" ${username:+--docker-username="$username"} \

@@ -21,10 +21,10 @@ pub(crate) const NO_NAME: &str = "no name was specified. Specify names, a non-em
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = None)]
 pub(crate) struct MetadataArgs {
-    /// Labels, separated by commas; can be repeated. Replaces any existing labels
+    /// Labels, separated by commas; can be repeated
     #[arg(short = 'l', long = "labels", value_name = "KEY=VALUE", value_delimiter = ',')]
     pub labels: Vec<String>,
-    /// Annotation to set; can be repeated. Replaces any existing ones
+    /// Annotation to set; can be repeated
     #[arg(long = "annotation", value_name = "KEY=VALUE")]
     pub annotations: Vec<String>,
 }

@@ -15,14 +15,14 @@ use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, duration};
 use zeroize::Zeroizing;
 
-use self::docker_login::LeftOut;
+use self::docker_login::{LeftOut, Wanted};
 use crate::args::Moment;
 use crate::context::{Context, SECRET_INPUT_BYTES_MAX, read_file};
 use crate::failure::{Failure, Result};
 use crate::prompt;
 
 pub(crate) use accept::{Accepted, accept, refusal};
-pub(crate) use doubts::{doubts, looks_wrong};
+pub(crate) use doubts::{doubts, expired, fault};
 pub(crate) use expiry::Expiry;
 
 const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
@@ -97,6 +97,11 @@ pub(crate) fn has_login(args: &PayloadArgs) -> bool {
         || args.from_docker_config
 }
 
+/// Whether the password will come from a prompt, which names its registry.
+pub(crate) fn prompts(args: &PayloadArgs, cx: &Context) -> bool {
+    cx.interactive() && args.docker_password.is_none() && args.docker_password_file.is_none()
+}
+
 /// Refuses several registries in `--docker-server`, which would become one unusable address.
 pub(crate) fn check_one_server(args: &PayloadArgs) -> Result {
     // Check only the text after `@`, and do not quote the value: it may contain a password.
@@ -110,8 +115,14 @@ pub(crate) fn check_one_server(args: &PayloadArgs) -> Result {
     Ok(())
 }
 
-/// Builds the payload that the options describe.
-pub(crate) async fn prepare(args: &PayloadArgs, expiry: Option<Expiry>, cx: &Context) -> Result<Accepted> {
+/// Builds the payload that the options describe. `wanted` selects Docker's logins, unless
+/// `--docker-server` does.
+pub(crate) async fn prepare(
+    args: &PayloadArgs,
+    wanted: Wanted<'_>,
+    expiry: Option<Expiry>,
+    cx: &Context,
+) -> Result<Accepted> {
     check_one_server(args)?;
     if let Some(from) = &args.from_file {
         // With `--expires`, it chooses the login that gets the date.
@@ -130,7 +141,7 @@ pub(crate) async fn prepare(args: &PayloadArgs, expiry: Option<Expiry>, cx: &Con
     }
 
     let (credentials, left_out) = if args.from_docker_config {
-        docker_login::read(cx, args.docker_server.as_deref()).await?
+        docker_login::read(cx, args.docker_server.as_deref().map_or(wanted, Wanted::Named)).await?
     } else {
         (vec![read_options(args, cx)?], LeftOut::default())
     };
@@ -153,7 +164,7 @@ pub(crate) async fn prepare(args: &PayloadArgs, expiry: Option<Expiry>, cx: &Con
     Ok(Accepted { left_out, ..accepted })
 }
 
-/// Validates the payload as a region would, and reports if it had to be shortened or looks wrong.
+/// Validates the payload as a region would, and reports if it had to be rewritten.
 /// The login for `server`, or else the only one, gets the date of `expiry`.
 fn finish(
     bytes: &[u8],
@@ -167,13 +178,12 @@ fn finish(
     let mut accepted = accept(bytes, "").map_err(refused)?;
     if let Some(expiry) = expiry {
         let dated = accept(&expiry.set_in(accepted.payload.expose(), server, place)?, "").map_err(refused)?;
-        accepted = Accepted { shortened: dated.shortened.or(accepted.shortened), ..dated };
+        accepted = Accepted { rewrites: [accepted.rewrites, dated.rewrites].concat(), ..dated };
     }
 
-    if let Some(shortened) = &accepted.shortened {
-        cx.note(&format!("note: {place} {shortened}"));
+    for rewrite in &accepted.rewrites {
+        cx.note(&format!("note: {place} {rewrite}"));
     }
-    doubts(&accepted.payload).iter().for_each(|doubt| cx.warn(doubt));
     Ok(accepted)
 }
 
@@ -323,7 +333,7 @@ mod tests {
         let err = Captured::default();
         let cx = Context::with(Box::new(stdin.as_bytes()), Box::new(std::io::sink()), Box::new(err.clone()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let outcome = runtime.block_on(prepare(&args, None, &cx));
+        let outcome = runtime.block_on(prepare(&args, Wanted::Only, None, &cx));
         let stderr = String::from_utf8(err.0.lock().unwrap().clone()).unwrap();
         (outcome.map(|it| it.payload.expose().to_vec()).map_err(|it| it.to_string()), stderr)
     }

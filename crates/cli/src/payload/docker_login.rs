@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::context::{Context, read_file};
 use crate::failure::{Failure, Result};
+use crate::output::or_none;
 
 use config::Auth;
 pub(crate) use config::DockerConfig;
@@ -45,18 +46,26 @@ pub(crate) struct LeftOut {
 }
 
 impl LeftOut {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.servers.is_empty() && !self.is_list_missing
-    }
-
     pub(crate) fn covers(&self, server: &str) -> bool {
         self.is_list_missing || self.servers.iter().any(|skipped| same_registry(skipped, server))
     }
 }
 
-/// Reads the credential of `server`, or all credentials. Prints a note for each entry that is
-/// skipped or that Docker would not use. Fails if none is usable.
-pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Login>, LeftOut)> {
+/// Which of Docker's logins a command takes. Most belong to the user, and not to the team.
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted<'a> {
+    /// The login for this registry.
+    Named(&'a str),
+    /// Docker's only login. Several are refused.
+    Only,
+    /// The logins for these registries, which a secret already has.
+    Stored(&'a [String]),
+    All,
+}
+
+/// Reads the wanted credentials. Prints a note for each entry that is skipped or that Docker would
+/// not use. Fails if none is usable.
+pub(crate) async fn read(cx: &Context, wanted: Wanted<'_>) -> Result<(Vec<Login>, LeftOut)> {
     let mut notes = Vec::new();
     let variable = cx.var(VARIABLE).map(config::parse_variable).transpose().unwrap_or_else(|why| {
         notes.push(format!(
@@ -75,9 +84,11 @@ pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Logi
     }
 
     let mut sources = Sources { notes, ..Sources::new(variable.unwrap_or_default(), config) };
-    let lookups = match server {
-        Some(server) => vec![sources.lookup_for(server)],
-        None => sources.all_lookups().await?,
+    let lookups = match wanted {
+        Wanted::Named(server) => vec![sources.lookup_for(server)],
+        Wanted::All => sources.all_lookups().await?,
+        Wanted::Only => at_most_one(sources.all_lookups().await?)?,
+        Wanted::Stored(stored) => only_stored(sources.all_lookups().await?, stored)?,
     };
 
     // One unusable registry must not hide the others, so it only gets a note.
@@ -97,6 +108,36 @@ pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Logi
     }
     sources.notes.iter().for_each(|note| cx.note(&format!("note: {note}")));
     Ok((credentials, sources.left_out))
+}
+
+/// Refuses several registries. An unusable login counts too, because it may be the intended one.
+fn at_most_one(lookups: Vec<Lookup>) -> Result<Vec<Lookup>> {
+    const SHOWN_MAX: usize = 10;
+    if lookups.len() <= 1 {
+        return Ok(lookups);
+    }
+
+    let shown = Vec::from_iter(lookups.iter().take(SHOWN_MAX).map(|lookup| lookup.server.as_str()));
+    let more = if lookups.len() > SHOWN_MAX { ", …" } else { "" };
+    Err(Failure::usage(format!(
+        "Docker has logins for {} registries, and every reader of the secret would get them all. Choose one \
+         registry with --docker-server ({}{more})",
+        lookups.len(),
+        shown.join(", ")
+    )))
+}
+
+/// Keeps the lookups for the `stored` registries, so that no credential helper runs for another.
+fn only_stored(mut lookups: Vec<Lookup>, stored: &[String]) -> Result<Vec<Lookup>> {
+    lookups.retain(|lookup| stored.iter().any(|registry| same_registry(registry, &lookup.server)));
+    if lookups.is_empty() {
+        return Err(Failure::usage(format!(
+            "Docker has no login for a registry of the secret ({}). Run `docker login` for one of them, or \
+             name the registry with --docker-server. To add a registry, also specify --merge",
+            or_none(&stored.join(", "))
+        )));
+    }
+    Ok(lookups)
 }
 
 /// The registries for which `DOCKER_AUTH_CONFIG` has a login. Docker ignores an invalid value.

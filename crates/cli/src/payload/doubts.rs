@@ -1,10 +1,14 @@
 //! Recognizes new passwords that are probably something else, such as a template's placeholder.
-//! Any text can be a password, so these are warnings. They never quote the password.
+//!
+//! Any text can be a password. So a new secret only gets a warning, and `--force` overrides the
+//! refusal of a change. No message quotes the password.
 
 use base64::Engine;
 use pi_types::Payload;
-use pi_types::docker_config::{Keyring, typos};
+use pi_types::docker_config::{Entry, Keyring, typo};
 use zeroize::Zeroizing;
+
+use crate::output;
 
 /// How templates and shells enclose a name.
 const ENCLOSURES: [(&str, &str); 4] = [("${", "}"), ("$(", ")"), ("{{", "}}"), ("<", ">")];
@@ -19,37 +23,70 @@ const TOKEN_PREFIXES: [&str; 6] = ["ghp_", "gho_", "ghs_", "github_pat_", "glpat
 /// A warning for each username and password of the payload that is unlikely to be meant.
 pub(crate) fn doubts(payload: &Payload) -> Vec<String> {
     let Ok(keyring) = Keyring::parse([payload.expose()]) else { return Vec::new() };
-    let mut doubts = Vec::new();
-    for entry in keyring.entries() {
-        let registry = entry.shown_registry().unwrap_or_else(|| "a registry".to_owned());
-        // Some registries ignore the username, and Docker calls that of a token `<token>`.
-        let is_unfilled = is_variable(entry.username()) || is_leftover(entry.username());
-        if is_unfilled && entry.username() != super::IDENTITY_TOKEN_USER {
-            doubts.push(format!("the username for {registry} {VARIABLE}"));
-        }
-        // GitHub accepts a token as the username, with this fixed password.
-        if is_token(entry.username()) && !is_token(entry.password()) && entry.password() != "x-oauth-basic" {
-            doubts.push(format!(
-                "the username for {registry} looks like a token, and usernames are not hidden. Check whether \
-                 the username and the password are swapped"
-            ));
-        }
-        if is_auth_of(entry.username(), entry.password()) {
-            doubts.push(format!(
-                "the password for {registry} is USERNAME:PASSWORD in base64, like \"auth\" in a Docker \
-                 config. Decode it, and pass only the password"
-            ));
-        }
-        doubts.extend(doubt(entry.password()).map(|why| format!("the password for {registry} {why}")));
-    }
-
+    let mut doubts = Vec::from_iter(keyring.entries().flat_map(doubts_about));
     doubts.dedup();
     doubts
 }
 
-/// Whether there are [`doubts`], or accidental characters such as a trailing space.
-pub(crate) fn looks_wrong(payload: &Payload) -> bool {
-    !doubts(payload).is_empty() || !typos(payload.expose()).is_empty()
+/// Why the login is unlikely to work: one of the [`doubts`], an accidental character, a missing
+/// password, an edit that has no effect, or an expired token.
+pub(crate) fn fault(login: &Entry, now_ms: i64) -> Option<String> {
+    let registry = registry_of(login);
+    let fields = [("username", login.username()), ("password", login.password())];
+    let typo = fields
+        .into_iter()
+        .find_map(|(name, text)| Some(format!("the {name} for {registry} {}", typo(text)?)));
+
+    if let Some(why) = doubts_about(login).into_iter().next().or(typo) {
+        Some(why)
+    } else if login.password().is_empty() && !login.has_only_a_token {
+        Some(format!("the password for {registry} is empty. Check the variable that supplies it"))
+    } else if login.contradicts_auth {
+        Some(format!(
+            "\"username\" and \"password\" for {registry} do not match the field \"auth\", and pulls use only \
+             \"auth\". If you have changed the login, remove that field"
+        ))
+    } else {
+        expired(login, now_ms)
+    }
+}
+
+/// The message if the login is a token that has expired.
+pub(crate) fn expired(login: &Entry, now_ms: i64) -> Option<String> {
+    let end_ms = login.expire_time_ms().filter(|end_ms| *end_ms <= now_ms)?;
+    let (registry, ago) = (registry_of(login), output::age(now_ms - end_ms));
+    Some(format!("the registry token for {registry} expired {ago} ago, so pulls with it will fail"))
+}
+
+fn doubts_about(entry: &Entry) -> Vec<String> {
+    let registry = registry_of(entry);
+    let mut doubts = Vec::new();
+
+    // Some registries ignore the username, and Docker calls that of a token `<token>`.
+    let is_unfilled = is_variable(entry.username()) || is_leftover(entry.username());
+    if is_unfilled && entry.username() != super::IDENTITY_TOKEN_USER {
+        doubts.push(format!("the username for {registry} {VARIABLE}"));
+    }
+    // GitHub accepts a token as the username, with this fixed password.
+    if is_token(entry.username()) && !is_token(entry.password()) && entry.password() != "x-oauth-basic" {
+        doubts.push(format!(
+            "the username for {registry} looks like a token, and usernames are not hidden. Check whether the \
+             username and the password are swapped"
+        ));
+    }
+
+    if is_auth_of(entry.username(), entry.password()) {
+        doubts.push(format!(
+            "the password for {registry} is USERNAME:PASSWORD in base64, like \"auth\" in a Docker config. \
+             Decode it, and pass only the password"
+        ));
+    }
+    doubts.extend(doubt(entry.password()).map(|why| format!("the password for {registry} {why}")));
+    doubts
+}
+
+fn registry_of(login: &Entry) -> String {
+    login.shown_registry().unwrap_or_else(|| "a registry".to_owned())
 }
 
 const VARIABLE: &str = "looks like an unexpanded variable or a placeholder. Substitute its value first";

@@ -2,7 +2,7 @@
 
 use pi_test_support::{CommandOutput, Exit};
 
-use crate::docker_config::{create, home_with_helper, payload};
+use crate::docker_config::{create, home_with_helper, payload, renew};
 use crate::fake::Fake;
 use crate::home::{Home, home_of};
 
@@ -82,12 +82,13 @@ fn a_registry_gets_the_credential_that_docker_uses() {
 #[test]
 fn all_registries_are_imported_and_skipped_ones_reported() {
     let paths = r#"{"auths":{"r.io/team-a":{"auth":"YTpvbmU="},"r.io/team-b":{"auth":"Yjp0d28="}}}"#;
-    let ran = create(&home(paths), None);
+    let ran = renew(home(paths), "r.io/team-a");
     assert_eq!(logins(&ran), ["r.io/team-a a:one", "r.io/team-b b:two"]);
     assert_eq!(ran.err, "");
 
     let store = r#"{"auths":{"r.io":{"auth":"YTpvbmU="},"quay.io":{"auth":"YTpvbmU="},"empty.io":{}},"credsStore":"fake"}"#;
-    let ran = create(&home(store), None);
+    create(&home(store), None).fails(Exit::Usage, "Docker has logins for 5 registries");
+    let ran = renew(home(store), "r.io");
     assert_eq!(
         logins(&ran),
         [
@@ -98,8 +99,6 @@ fn all_registries_are_imported_and_skipped_ones_reported() {
         ]
     );
     let expected = [
-        "Warning: auths[\"token.io\"]: has an identity token instead of a password. Docker and Podman can use it, but \
-         kubelets ignore identitytoken",
         "note: Docker's credential store fake has no login for r.io. Unlike Docker, pi falls back to \
          the login in config.json",
         "note: skipped empty.io: docker-credential-fake reported: credentials not found in native keychain",
@@ -135,7 +134,7 @@ fn a_path_has_its_own_credential_or_that_of_its_registry() {
 fn the_variable_docker_auth_config_comes_first() {
     let config = r#"{"auths":{"quay.io":{"auth":"YTpvbmU="},"r.io":{"auth":"YTpvbmU="}}}"#;
     let with = |value: &str| home(config).var("DOCKER_AUTH_CONFIG", value);
-    let ran = create(&with(r#"{"auths":{"quay.io":{"auth":"Yjp0d28="}}}"#), None);
+    let ran = renew(with(r#"{"auths":{"quay.io":{"auth":"Yjp0d28="}}}"#), "r.io");
     assert_eq!(logins(&ran), ["quay.io b:two", "r.io a:one"]);
     let ran = create(&with(r#"{"auths":{"quay.io":{"username":"b","password":"canary"}}}"#), Some("quay.io"));
     assert_eq!(logins(&ran), ["quay.io a:one"]);
@@ -159,12 +158,16 @@ fn a_failing_helper_removes_no_login() {
         )
     };
     let update = ["secret", "update", "x", "--from-docker-config"];
+    let renewal = [&update[..], &["--renew"]].concat();
 
     for helper in
         [r#""credHelpers":{"quay.io":"absent"}"#, r#""credsStore":"absent","credHelpers":{"r.io":""}"#]
     {
         configure(helper);
-        home.pi(&update).fails(Exit::Error, "would remove the login for quay.io");
+        for line in [&update[..], &renewal] {
+            home.pi(line)
+                .fails(Exit::Error, "has a login for quay.io, but Docker's login for it is unreadable");
+        }
         assert_eq!(home.pi(&["secret", "get", "x", "--reveal"]).out.trim(), stored);
     }
     home.pi(&[&update[..], &["--merge"]].concat()).prints("secret/x updated\n");
@@ -172,7 +175,7 @@ fn a_failing_helper_removes_no_login() {
 
     // The helper of a registry that the secret does not have is no obstacle.
     configure(r#""credHelpers":{"gcr.io":"absent"}"#);
-    let replaced = home.pi(&update);
+    let replaced = home.pi(&renewal);
     replaced.exits(Exit::Success).reports("the login for quay.io was removed");
 }
 

@@ -3,7 +3,8 @@
 use base64::Engine;
 use pi_test_support::CommandOutput;
 
-use crate::home::Home;
+use crate::fake::Fake;
+use crate::home::{self, Home};
 
 pub fn home_with_helper(config: &str, script: &str) -> Home {
     let home = Home::new();
@@ -17,6 +18,18 @@ pub fn create(home: &Home, server: Option<&str>) -> CommandOutput {
     let mut args = vec!["secret", "create", "x", "--from-docker-config", "--dry-run=client", "-o", "json"];
     args.extend(server.map(|server| ["--docker-server", server]).into_iter().flatten());
     home.pi(&args)
+}
+
+/// Stores all of Docker's logins, as a renewal job does, in a secret that had `registry`. Returns the
+/// secret's export, with the update's standard error.
+pub fn renew(home: Home, registry: &str) -> CommandOutput {
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home.var("PI_SERVER", &fake.address).var("PI_INSECURE_PLAINTEXT", "true");
+    let home = home.var("PI_TOKEN", "insecure:acme").var("PI_REGION", "us-central1");
+    home::create(&home, "x", &["--docker-server", registry]).succeeded();
+
+    let updated = home.run("secret update x --from-docker-config --renew");
+    CommandOutput { out: home.run("secret get x --reveal -o json").out, ..updated }
 }
 
 pub fn payload(ran: &CommandOutput) -> String {

@@ -39,8 +39,8 @@ fn helpers_are_called_without_secrets_in_their_arguments() {
     assert_eq!(payload(&home, &["--server", "https://quay.io"]).replace("https://", ""), QUAY);
     let hub = payload(&home, &["--docker-server=docker.io"]);
     assert!(hub.starts_with(r#"{"auths":{"https://index.docker.io/v1/":{"username":"hub","#), "{hub}");
-    let all = payload(&home, &[]);
-    assert!(all.contains("index.docker.io") && all.contains(r#"},"quay.io":{"#), "{all}");
+    home.run("secret create x --from-docker-config --dry-run=client")
+        .fails(Exit::Usage, "(https://index.docker.io/v1/, quay.io)");
     let called = home.read("called");
     assert!(called.lines().all(|line| line.starts_with("get|") || line == "list|unused"), "{called}");
 }

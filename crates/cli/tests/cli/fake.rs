@@ -294,7 +294,7 @@ impl Secrets for Fake {
 
     async fn update(&self, request: Request<secrets::UpdateRequest>) -> Reply<secrets::UpdateResponse> {
         let (metadata, _, request) = request.into_parts();
-        if request.name == "stalls" && !self.hanging.swap(true, Ordering::Relaxed) {
+        if request.name == "stalls" && !request.validate_only && !self.hanging.swap(true, Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
         let revision = self.next_revision();
@@ -307,6 +307,7 @@ impl Secrets for Fake {
             }
             let mut after = found.clone();
             if let Some(payload) = request.payload {
+                after.0.registries = pi_types::docker_config::Summary::of(&payload).registries().to_vec();
                 after.1 = payload.to_vec();
             }
             if let Some(labels) = request.labels {
@@ -316,7 +317,8 @@ impl Secrets for Fake {
                 after.0.annotations = annotations.entries;
             }
             let changed = after != *found;
-            if changed {
+            let changed_registries = pi_types::docker_config::changed_registries(&found.1, &after.1);
+            if changed && !request.validate_only {
                 after.0.revision = revision;
                 after.0.update_time_ms = jiff::Timestamp::now().as_millisecond() - HOUR_MS;
                 after.0.generation += u64::from(after.1 != found.1);
@@ -324,7 +326,12 @@ impl Secrets for Fake {
             if !request.validate_only {
                 *found = after.clone();
             }
-            Ok(secrets::UpdateResponse { secret: Some(after.0), changed, warnings: Vec::new() })
+            Ok(secrets::UpdateResponse {
+                secret: Some(after.0),
+                changed,
+                changed_registries,
+                warnings: Vec::new(),
+            })
         })
     }
 
@@ -406,6 +413,7 @@ impl Regions for Fake {
                 secrets_used: stored.len() as u32,
                 secrets_quota: QUOTA as u32,
                 healthy: true,
+                roles: vec!["admin".to_owned()],
                 version: self.versions.lock().unwrap().1.to_owned(),
                 ..regions::GetRegionResponse::default()
             })

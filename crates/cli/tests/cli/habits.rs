@@ -24,8 +24,7 @@ fn a_new_password_keeps_registry_and_username() {
     let home = two_regions();
     create(&home, "x", &["--docker-server=quay.io", "--docker-email=b@c.d"]).prints("secret/x created\n");
     let update = ["secret", "update", "x", "--docker-password-stdin"];
-    let note = "note: the new password is for quay.io (user bob), as in secret \"x\". No history shows who \
-                stored that registry\n";
+    let note = "note: the new password is for quay.io (user bob)\n";
     assert_eq!(home.pi_stdin(&update, "new\n").prints("secret/x updated\n").err, note);
     assert_eq!(logins(&home, "x"), ["quay.io=bob"]);
     let payload = home.pi(&["secret", "get", "x", "--reveal"]).out;
@@ -37,11 +36,12 @@ fn an_update_reads_the_payload_once() {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home_of(&fake);
     let server = "--docker-server=127.0.0.1:1";
-    create(&home, "x", &[server]);
     let update = ["secret", "update", "x", "--docker-password-stdin"];
     let user = "--docker-username=al";
-    for (at, more) in [&[][..], &[user], &[user, "--merge"], &[user, server]].into_iter().enumerate() {
-        home.pi_stdin(&[&update[..], more].concat(), &format!("new{at}")).prints("secret/x updated\n");
+    for more in [&[][..], &[user], &[user, "--merge"], &[user, server]] {
+        create(&home, "x", &[server]).succeeded();
+        home.pi_stdin(&[&update[..], more].concat(), "new").prints("secret/x updated\n");
+        home.run("secret delete x").succeeded();
         assert_eq!(fake.accesses.swap(0, Ordering::Relaxed), 1, "{more:?}");
     }
 }
@@ -53,7 +53,8 @@ fn a_password_update_sends_no_request_that_needs_the_read_role() {
     create(&home, "x", &["--docker-server=127.0.0.1:1"]);
     let options = ["--expect-revision=1", "--request-id=01936f4e-7c00-7abc-8def-0123456789ab", "--merge"];
     for (at, option) in options.into_iter().enumerate() {
-        let update = ["secret", "update", "x", "--docker-password-stdin", option];
+        let update =
+            ["secret", "update", "x", "--docker-server=127.0.0.1:1", "--docker-password-stdin", option];
         home.pi_stdin(&update, &format!("new{at}")).prints("secret/x updated\n");
         assert_eq!(fake.gets.load(Ordering::Relaxed), 0, "{option}");
     }
@@ -87,7 +88,7 @@ fn a_new_password_for_one_of_several_registries_keeps_the_others() {
     home.pi_stdin(&update, "new\n").fails(Exit::Usage, "Choose one with --docker-server (quay.io, gcr.io)");
     let updated = home.pi_stdin(&[&update[..], &gcr[..1]].concat(), "new\n");
     updated.prints("secret/x updated\n");
-    assert_eq!(updated.err, "note: the new password is for gcr.io (user al), as in secret \"x\"\n");
+    assert_eq!(updated.err, "note: the new password is for gcr.io (user al)\n");
     assert_eq!(logins(&home, "x"), ["quay.io=bob", "gcr.io=al"]);
 }
 
@@ -142,8 +143,8 @@ fn a_new_password_reaches_every_spelling_of_its_registry() {
     let warnings = update(&["--docker-server=r.io", "--docker-username=al", "--merge"]);
     assert!(warnings.contains("the login for r.io:443 was also replaced"), "{warnings}");
     assert_eq!(logins(&home, "x"), ["r.io=al", "r.io:443=al"]);
-    let warnings = update(&["--docker-server=r.io", "--docker-username=bob"]);
-    assert!(warnings.contains("the login for r.io:443 was removed"), "{warnings}");
+    update(&["--docker-server=r.io", "--docker-username=bob"]);
+    assert_eq!(logins(&home, "x"), ["r.io=bob", "r.io:443=bob"]);
 }
 
 #[test]
@@ -212,7 +213,7 @@ fn a_manifest_from_another_region_is_copied_with_a_warning_but_not_deleted() {
 }
 
 #[test]
-fn an_update_warns_of_removed_entries_and_merge_keeps_them() {
+fn merge_adds_entries_and_a_file_warns_of_the_logins_that_it_removes() {
     let home = two_regions();
     create(&home, "x", &["--docker-server=quay.io", "-l", "team=a,tier=b"]);
     let update = ["secret", "update", "x", "--docker-username=al", "--docker-password-stdin"];
@@ -226,11 +227,12 @@ fn an_update_warns_of_removed_entries_and_merge_keeps_them() {
     home.pi(&["get", "secrets", "x", "-o", "jsonpath={.metadata.labels}"])
         .prints(r#"{"team":"c","tier":"b"}"#);
 
-    let replaced = home.pi_stdin(&gcr, "pw\n");
-    replaced.prints("secret/x updated\n");
+    let file = r#"{"auths":{"gcr.io":{"username":"al","password":"pw"}}}"#;
+    let replaced = home.run_stdin("secret update x --from-file=-", file);
+    replaced.prints("secret/x updated\n").reports("`pi secret rollback x -n default -r us-central1`");
     assert!(replaced.err.starts_with("Warning: the login for quay.io was removed"), "{}", replaced.err);
-    let relabelled = home.pi(&["secret", "update", "x", "-l", "team=d"]);
-    assert!(relabelled.err.starts_with("Warning: label tier was removed"), "{}", relabelled.err);
+    home.run("secret update x -l team=d")
+        .fails(Exit::Usage, "has labels that the command does not name: tier");
     assert_eq!(home.pi(&["secret", "update", "x", "--clear-labels"]).err, "");
 }
 

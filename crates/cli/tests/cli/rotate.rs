@@ -24,6 +24,14 @@ fn rotate(home: &Home, line: &str) -> CommandOutput {
     ran
 }
 
+/// A rotation after which a login still has the old password.
+#[track_caller]
+fn rotate_but_leave_some(home: &Home, line: &str) -> CommandOutput {
+    let ran = home.run_stdin(line, "new-pw\n");
+    ran.exits(Exit::Differs);
+    ran
+}
+
 fn start(home: &Home) -> Child {
     let line = format!("{ROTATE} --request-timeout=10m");
     home.start(&Vec::from_iter(line.split(' ')), home.directory.path())
@@ -48,7 +56,7 @@ fn a_rotation_reaches_every_holder_and_prints_the_changes_the_rest_and_the_undo(
     );
     store(&home, "mirror -n shop", &["m.test=bob:old-pw"]);
 
-    let ran = rotate(&home, &format!("{ROTATE} --user="));
+    let ran = rotate_but_leave_some(&home, &format!("{ROTATE} --user="));
     let expected = [
         "eu-west1: shop: secret/pull updated for https://R.test:443/v1/, r.test/team",
         "us-central1: default: secret/regcred updated for r.test",
@@ -87,13 +95,16 @@ fn the_new_password_goes_only_to_the_named_host_and_only_where_the_old_one_was()
     store(&home, "planted -n dev", &planted);
     store(&home, "mixed -n dev", &[OLD, "https://r.test=bob:guessed-pw"]);
 
-    let ran = rotate(&home, ROTATE);
+    let ran = rotate_but_leave_some(&home, ROTATE);
     assert_eq!(logins(&home, "planted -n dev"), planted);
     assert_eq!(logins(&home, "mixed -n dev"), [NEW, "https://r.test=bob:guessed-pw"]);
     assert_eq!(rows(&ran).iter().filter(|row| row.contains(" planted ")).count(), planted.len());
 
     // A pattern gets the password if the user names that pattern.
-    rotate(&home, "secret rotate planted -n dev --docker-server=*.test --docker-password-stdin");
+    rotate_but_leave_some(
+        &home,
+        "secret rotate planted -n dev --docker-server=*.test --docker-password-stdin",
+    );
     let changed = Vec::from_iter(logins(&home, "planted -n dev").into_iter().filter(|it| it.contains("new")));
     assert_eq!(changed, ["*.test=bob:new-pw"]);
 }
@@ -160,12 +171,12 @@ fn the_old_password_under_any_username_is_marked_and_stays() {
         "us-central1 default left r.test old password",
         "us-central1 default left r.test/a old password",
         "us-central1 default left m.test old password",
-        "us-central1 default left r.test/b other user",
         "us-central1 default token r.test old password",
     ];
     for option in [" --dry-run", ""] {
-        let ran = rotate(&home, &format!("{ROTATE}{option}"));
-        ran.reports("Warning: do not revoke the old password");
+        let ran = rotate_but_leave_some(&home, &format!("{ROTATE}{option}"));
+        ran.reports("Warning: do not revoke the old password")
+            .reports("other users for this registry are unchanged: 1");
         assert_eq!(rows(&ran)[2..], expected);
         assert!(!format!("{ran:?}").contains("oauth2"), "{ran:?}");
     }
@@ -202,7 +213,8 @@ fn fail_if_left_changes_nothing_while_a_login_would_keep_the_old_password() {
     home.run("secret delete left -r eu-west1").succeeded();
     rotate(&home, &strict);
     assert_eq!(logins(&home, "regcred -r eu-west1"), [NEW]);
-    rotate(&home, &strict).reports("--fail-if-left cannot search for the old password");
+    rotate_but_leave_some(&home, &strict)
+        .reports("the logins marked \"same user\" may still have the old password");
 }
 
 #[test]
@@ -251,12 +263,11 @@ fn all_names_of_docker_hub_are_one_host() {
     let home = two_regions();
     let names = ["https://index.docker.io/v1/", "docker.io/team", "registry-1.docker.io"];
     let with = |password: &str| names.map(|name| format!("{name}=bob:{password}"));
-    let account = "https://index.docker.io/v1/access-token=bob:old-pw".to_owned();
 
-    let old = [&with("old-pw")[..], std::slice::from_ref(&account)].concat();
+    let old = with("old-pw");
     store(&home, "regcred", &Vec::from_iter(old.iter().map(String::as_str)));
     rotate(&home, &ROTATE.replace("r.test", "docker.io"));
-    assert_eq!(logins(&home, "regcred"), [&with("new-pw")[..], &[account]].concat());
+    assert_eq!(logins(&home, "regcred"), with("new-pw"));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Valid commands that the user probably did not mean get a warning. They are refused if their harm
-//! would be final.
+//! Valid commands that the user probably did not mean. They are refused if they would lose a login,
+//! and otherwise get a warning.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use pi_test_support::Exit;
@@ -22,22 +22,20 @@ fn manifest(password: &str) -> String {
 }
 
 #[test]
-fn an_unlikely_password_gets_a_warning_and_the_way_back() {
+fn an_unlikely_password_replaces_no_login_and_a_new_secret_gets_a_warning() {
     let home = home();
     let update = |password| home.run_stdin(&format!("secret update db {LOGIN}"), password);
     for odd in
         ["$PW", "${pw}", "${{ secrets.PW }}", "{{ .pw }}", "<pw>", "%PW%", "null", "a\nb", "\"a\"", "TOKEN=a"]
     {
-        let ran = update(odd);
-        ran.prints("secret/db updated\n");
-        assert!(ran.err.contains("Warning: the password for r.io ") && ran.err.contains(UNDO), "{ran:?}");
+        update(odd).fails(Exit::Usage, "error: the password for r.io ");
     }
+    assert!(home.run("secret get db --reveal").out.contains("good"));
     for real in ["$ecret1", "$2y$10$abc", "a<b>", "QUJD==", "{\n \"type\": \"key\"\n}"] {
         assert_eq!(update(real).err, "", "{real}");
     }
 
-    let applied = home.run_stdin("apply -f -", &manifest("${PW}"));
-    assert!(applied.err.contains("unexpanded variable") && applied.err.contains(UNDO), "{applied:?}");
+    home.run_stdin("apply -f -", &manifest("${PW}")).fails(Exit::Error, "unexpanded variable");
     let created = home.run_stdin(&format!("secret create new {LOGIN}"), "a\nb");
     created.reports("Warning: the password for r.io ");
     home.run_stdin("secret update db --docker-server=r.io --docker-password -", "pw")
@@ -45,7 +43,7 @@ fn an_unlikely_password_gets_a_warning_and_the_way_back() {
 }
 
 #[test]
-fn what_helm_or_sops_leaves_in_place_of_a_login_gets_a_warning() {
+fn what_helm_or_sops_leaves_in_place_of_a_login_is_refused() {
     const ENCRYPTED: &str = "ENC[AES256_GCM,data:c2VjcmV0,iv:aXY=,tag:dGFn,type:str]";
     let home = home();
     let apply = |login: serde_json::Value| {
@@ -67,12 +65,12 @@ fn what_helm_or_sops_leaves_in_place_of_a_login_gets_a_warning() {
         let as_fields = serde_json::json!({"username": "bob", "password": leftover});
         for login in [as_fields, auth(format!("bob:{leftover}"))] {
             let ran = apply(login);
-            ran.reports("the password for r.io looks like a placeholder").reports(UNDO);
+            ran.fails(Exit::Error, "the password for r.io looks like a placeholder");
             assert!(!ran.err.contains(leftover), "{ran:?}");
         }
     }
     for leftover in ["%!s(<nil>)", ENCRYPTED] {
-        apply(auth(format!("{leftover}:pw"))).reports("the username for r.io looks like");
+        apply(auth(format!("{leftover}:pw"))).fails(Exit::Error, "the username for r.io looks like");
     }
 
     for real in ["100%!", "%!sure)", "a%!s(b", "ENC[ore", "12345678", "1e5", "1e+x"] {
@@ -106,16 +104,17 @@ fn an_unquoted_filter_value_with_a_leading_dot_is_text_and_gets_a_warning() {
 #[test]
 fn a_purge_makes_no_slip_final() {
     let home = home();
-    let typo = format!("secret update db {}", LOGIN.replace("r.io", "t.io"));
-    home.run_stdin(&format!("{typo} --purge"), "pw").fails(Exit::Usage, "would erase the login for r.io");
-    home.run_stdin(&format!("secret update db {LOGIN} --purge"), "$PW").fails(Exit::Usage, "without --purge");
+    let (update, typo) = ("secret update db --from-file=-", r#"{"auths":{"t.io":{"auth":"Ym9iOnB3"}}}"#);
+    home.run_stdin(&format!("{update} --purge"), typo).fails(Exit::Usage, "would erase the login for r.io");
+    home.run_stdin(&format!("secret update db {LOGIN} --purge"), "$PW")
+        .fails(Exit::Usage, "unexpanded variable");
     for line in ["delete db --purge --namespace=", "update db --purge --context="] {
         home.run(&format!("secret {line}")).fails(Exit::Usage, "is empty, so --purge would erase");
     }
     home.run("secret delete db --purge --region=").fails(Exit::Usage, "no region specified");
     assert!(home.run("secret get db --reveal").out.contains("good"));
 
-    assert!(home.run_stdin(&typo, "pw").err.contains(UNDO));
+    assert!(home.run_stdin(update, typo).err.contains(UNDO));
     let deleted = home.run("secret delete db --namespace=");
     assert!(deleted.prints("secret \"db\" deleted\n").err.contains("namespace default"), "{deleted:?}");
 }
@@ -149,7 +148,7 @@ fn slips_in_manifests_are_explained() {
 #[test]
 fn habits_from_other_tools_get_a_hint() {
     let home = home();
-    let update = format!("secret update db {LOGIN}");
+    let update = format!("secret update db -n default {LOGIN}");
     home.run("config set-context first -n a");
     for (line, stdin, hint) in [
         (update.replace("bob", "ghp_0123456789abcdefghij").as_str(), "bob", "are swapped"),
@@ -188,7 +187,7 @@ fn an_option_is_not_taken_for_the_password() {
     for (separator, password) in
         [("=", "--verify"), ("=", "-nprod"), (" ", "--x9-Zq"), (" ", "-nX7q"), (" ", "-hunter2")]
     {
-        home.run(&format!("secret update db --docker-password{separator}{password}"))
+        home.run(&format!("secret update db --docker-server=r.io --docker-password{separator}{password}"))
             .prints("secret/db updated\n");
         assert!(home.run("secret get db --reveal").out.contains(&format!("\"{password}\"")), "{password}");
     }
@@ -204,28 +203,17 @@ fn an_option_is_not_taken_for_the_password() {
 
 /// The fake region gives no warnings of its own, as an older one does for these passwords.
 #[test]
-fn blank_lines_and_invisible_characters_get_a_warning_and_the_way_back() {
+fn blank_lines_and_invisible_characters_are_refused_in_a_change_and_named_in_a_new_secret() {
     let home = home();
     let cases =
         [("\npw", "blank line"), ("pw\n  ", "blank line"), ("p\u{200b}w", "invisible"), ("“pw”", "quotes")];
     for (password, warning) in cases {
-        let update = format!("secret update db {LOGIN}");
-        let applied = home.run_stdin("apply -f -", &manifest(password));
-        let created = home.run_stdin(&format!("secret create new {LOGIN}"), password);
-        home.run("secret delete new");
-        home.run_stdin(&update, "good");
-        let updated = home.run_stdin(&update, password);
+        home.run_stdin("apply -f -", &manifest(password)).fails(Exit::Error, warning);
+        home.run_stdin(&format!("secret update db {LOGIN}"), password).fails(Exit::Usage, warning);
 
-        for ran in [&applied, &created, &updated] {
-            assert_eq!(
-                (ran.code, ran.err.matches(warning).count()),
-                (Exit::Success, 1),
-                "{password:?}: {ran:?}"
-            );
-        }
-        applied.reports(UNDO);
-        updated.reports(UNDO);
-        home.run_stdin(&format!("{update} --purge"), password).fails(Exit::Usage, "without --purge");
+        let created = home.run_stdin(&format!("secret create new {LOGIN}"), password);
+        assert_eq!(created.exits(Exit::Success).err.matches(warning).count(), 1, "{password:?}: {created:?}");
+        home.run("secret delete new");
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each entry is read on its own, because a Secret in Kubernetes has passed none of Pi's checks.
 
-use pi_types::docker_config::{Address, ImageName, Keyring, Logins, registry};
+use pi_types::docker_config::{self, Address, ImageName, Keyring, Logins, registry};
 use pi_types::document::{Node, Text};
 use pi_types::text;
 
@@ -67,6 +67,17 @@ impl Login {
         let logins = Logins::parse(&payload).ok()?;
         let info = logins.iter().next()?;
         Some(Login { key: key.clone(), shown: info.shown(), username: info.username, password, tokens })
+    }
+
+    /// The user and the password, in the form that a registry's test takes.
+    pub(crate) fn to_keyring(&self) -> Keyring {
+        let login = docker_config::Login {
+            server: self.key.to_string(),
+            username: self.username.clone(),
+            password: self.password.clone(),
+            email: None,
+        };
+        Keyring::parse([docker_config::Login::write_all(&[login]).as_slice()]).unwrap_or_default()
     }
 
     /// Whether both have the same user and password, at any address.

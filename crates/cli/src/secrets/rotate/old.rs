@@ -67,7 +67,7 @@ impl<'a> Sources<'a> {
             return Err(Failure::local(format!(
                 "secret \"{name}\" was created in {region} after {} got the new login, so its login may not \
                  be the old one. Nothing was changed. Check who stored it: `pi secret history {name} -n \
-                 {namespace} -r {region}`. To change only this secret: `pi secret update {name} --merge \
+                 {namespace} -r {region}`. To change only this secret: `pi secret update {name} \
                  --docker-server={server}{user} --docker-password-stdin -n {namespace} -r {region}`. To \
                  replace its login in all namespaces, repeat this command with -r {region}",
                 rotated.region

@@ -4,44 +4,31 @@
 
 use pi_types::limits::VERSIONS_PER_NAME_MAX;
 
-use super::{OldSecret, Update};
+use super::Update;
+use super::stored::OldSecret;
 use crate::failure::{Failure, Result};
-use crate::payload::{self, Accepted, Expiry, accept, refusal};
+use crate::payload::{Accepted, Expiry, accept, refusal};
 use crate::session::Region;
 
 impl Update<'_> {
-    /// The new date, if the update leaves the rest of the payload as it is.
-    pub(super) fn only_date(&self) -> Option<Expiry> {
-        self.expiry.filter(|_| !payload::has_login(&self.args.credential))
-    }
-
-    /// Reads the secret in each region, and fails if one has no single login to give the date to.
-    /// Runs before any region is changed.
-    pub(super) async fn check_date(&self) -> Result {
-        let stored = self.session.each_region(async |region| self.access(region).await).await;
-        for (region, stored) in self.session.regions().zip(stored) {
-            if let Ok(old) = &stored {
-                self.with_new_date(region, old)?;
-            }
-            self.prefetched.borrow_mut().insert(region.name.clone(), stored);
-        }
-        Ok(())
-    }
-
-    /// The stored payload with the new date. `None` unless the update changes only the date.
-    pub(super) fn with_new_date(&self, region: Region<'_>, old: &OldSecret) -> Result<Option<Accepted>> {
-        let Some(expiry) = self.only_date() else { return Ok(None) };
+    /// The stored payload with the new date. Fails if it has no single login to give the date to.
+    pub(super) fn with_new_date(
+        &self,
+        region: Region<'_>,
+        expiry: Expiry,
+        old: &OldSecret,
+    ) -> Result<Accepted> {
         let place = format!("secret \"{}\" in {region}", self.id.name);
         let dated = expiry.set_in(&old.payload, self.args.credential.docker_server.as_deref(), &place)?;
 
         let too_large = |invalid| Failure::local(refusal(&format!("{place}, with the date"), &invalid));
-        accept(&dated, "").map(Some).map_err(too_large)
+        accept(&dated, "").map_err(too_large)
     }
 }
 
-/// The note after a change of only the date. `shortened` is that of [`Accepted`].
-pub(super) fn note(shortened: Option<String>) -> String {
-    let rewritten = shortened.map(|how| format!(". The payload {how}")).unwrap_or_default();
+/// The note after a change of only the date. `rewrites` are those of [`Accepted`].
+pub(super) fn note(rewrites: &[String]) -> String {
+    let rewritten = String::from_iter(rewrites.iter().map(|how| format!(". The payload {how}")));
     format!(
         "the password stays, but a change of the date stores a new version, so a rollback without \
          --to-revision undoes only the date. The history keeps only {VERSIONS_PER_NAME_MAX} earlier versions, \

@@ -3,7 +3,8 @@
 //!
 //! Every writer can change the stored address, and so choose where the next password goes. The
 //! address is therefore used only if the secret has exactly one, all regions agree, and the history
-//! does not show that another credential changed it. A note names it before the password is read.
+//! shows that no other credential has changed it. A prompt, which names the registry, needs no
+//! such proof.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +15,13 @@ use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{Logins, same_registry};
 use pi_types::terminal::escaped;
 
-use super::{OldSecret, Update};
+use super::Update;
+use super::logins::Mode;
+use super::stored::OldSecret;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::Id;
-use crate::payload::PayloadArgs;
+use crate::payload::{self, PayloadArgs};
 use crate::secrets::history::{self, registries};
 use crate::session::{Region, required};
 
@@ -36,7 +39,6 @@ impl Update<'_> {
         let mut agreed: Option<ChosenLogin> = None;
         let mut denied = Vec::new();
         let mut emails = BTreeSet::new();
-        let mut authors = BTreeSet::new();
         for region in self.session.regions() {
             let Some(read) = self.read_with_history(region).await.transpose() else {
                 denied.push(region);
@@ -44,7 +46,9 @@ impl Update<'_> {
             };
             if let Ok((old, versions)) = &read {
                 let target = self.target(region, &old.logins)?;
-                self.check_who_chose(region, versions).await?;
+                if options.docker_server.is_none() {
+                    self.check_who_chose(region, &old.secret, versions, &target.shown).await?;
+                }
                 if agreed.as_ref().is_some_and(|other| !is_same_login(&other.options, &target.options)) {
                     return Err(Failure::usage(format!(
                         "the registry or username of secret \"{}\" differs between {region} and another \
@@ -54,7 +58,6 @@ impl Update<'_> {
                     )));
                 }
                 emails.insert(target.options.docker_email.clone());
-                authors.insert(versions.last().map(|current| current.author.clone()).unwrap_or_default());
                 agreed = Some(target);
             }
             self.prefetched.get_mut().insert(region.name.clone(), read.map(|(old, _)| old));
@@ -65,12 +68,18 @@ impl Update<'_> {
             (Some(target), None) => {
                 *options = target.options;
                 options.docker_email.take_if(|_| emails.len() > 1);
-                options.docker_username.take_if(|username| self.is_password_only && username.is_empty());
+                options
+                    .docker_username
+                    .take_if(|username| self.mode == Mode::Password && username.is_empty());
                 if let Some(username) = &options.docker_username {
-                    cx.note(&self.announcement(&target.shown, username, &authors));
+                    cx.note(&format!(
+                        "note: the new password is for {} (user {})",
+                        target.shown,
+                        escaped(username)
+                    ));
                 }
             }
-            (None, Some(_)) if !self.is_password_only => {
+            (None, Some(_)) if self.mode != Mode::Password => {
                 for region in denied {
                     self.require_docker_hub(region).await?;
                 }
@@ -116,10 +125,9 @@ impl Update<'_> {
                 let only =
                     first.filter(|first| logins.iter().all(|it| same_registry(it.address, first.address)));
                 only.ok_or_else(|| {
-                    let keep = if self.merges() { "" } else { ". To keep the others, also add --merge" };
                     format!(
                         "secret \"{name}\" has logins for several registries. Choose one with \
-                         --docker-server ({}){keep}",
+                         --docker-server ({})",
                         all()
                     )
                 })
@@ -129,51 +137,62 @@ impl Update<'_> {
         let login = login.map_err(Failure::usage)?;
         let shown = login.shown();
         options.docker_server.get_or_insert_with(|| login.address.to_owned());
-        if self.is_password_only {
+        if self.mode == Mode::Password {
             options.docker_username = Some(login.username);
             options.docker_email = options.docker_email.or(login.email.map(str::to_owned));
         }
         Ok(ChosenLogin { options, shown })
     }
 
-    /// Refuses if another credential made the last change of the secret's registries.
-    async fn check_who_chose(&self, region: Region<'_>, versions: &[Version]) -> Result {
-        let Some((before, after)) = last_change_of_registries(versions) else { return Ok(()) };
-        let request = GetCallerRequest { region: region.to_string() };
-        let caller = region.read(Client::get_caller, request).await?.credential;
-        if required(caller, "credential")?.principal == after.author {
+    /// Refuses if another credential made the last change of the secret's registries. If the history
+    /// shows no such change, it must reach back to the secret's creation or to the caller's own write.
+    async fn check_who_chose(
+        &self,
+        region: Region<'_>,
+        stored: &Secret,
+        versions: &[Version],
+        shown: &str,
+    ) -> Result {
+        let first = versions.iter().rposition(|it| !are_same(registries(it), &stored.registries));
+        let (before, since) = versions.split_at(first.map_or(0, |position| position + 1));
+
+        let is_creation = |secret: &Secret| secret.generation == 1;
+        let is_original =
+            is_creation(stored) || since.iter().filter_map(|it| it.secret.as_ref()).any(is_creation);
+        if before.is_empty() && (is_original || payload::prompts(&self.args.credential, region.cx())) {
             return Ok(());
         }
 
+        let witnesses = if before.is_empty() { since } else { &since[..since.len().min(1)] };
+        if !witnesses.is_empty() {
+            let request = GetCallerRequest { region: region.to_string() };
+            let caller = required(region.read(Client::get_caller, request).await?.credential, "credential")?;
+            if witnesses.iter().any(|version| version.author == caller.principal) {
+                return Ok(());
+            }
+        }
+
+        let Id { namespace, name, .. } = &self.id;
         let listed = |version| match registries(version) {
             [] => "an unknown address".to_owned(),
             registries => registries.join(", "),
         };
-        let Id { namespace, name, .. } = &self.id;
-        Err(Failure::usage(format!(
-            "{} changed the registry of secret \"{name}\" in {region} from {} to {}. Nothing was sent. \
-             Specify the registry that the new password is for with --docker-server. To see the changes: \
-             `pi secret history {name} -n {namespace} -r {region}`",
-            after.author,
-            listed(before),
-            listed(after)
-        )))
-    }
-
-    /// The note that names the destination. `authors` has an empty name for an unknown author.
-    fn announcement(&self, registry: &str, username: &str, authors: &BTreeSet<String>) -> String {
-        let origin = if self.args.credential.docker_server.is_some() {
-            String::new()
-        } else if authors.contains("") {
-            ". No history shows who stored that registry".to_owned()
-        } else {
-            format!(", last stored by {}", Vec::from_iter(authors.iter().map(String::as_str)).join(" and "))
+        let cause = match before.last().zip(since.first()) {
+            Some((before, after)) => format!(
+                "{} changed the registry of secret \"{name}\" in {region} from {} to {}",
+                after.author,
+                listed(before),
+                listed(after)
+            ),
+            None => format!(
+                "no history shows who chose the registry {shown} for secret \"{name}\" in {region}, and every \
+                 writer can change it"
+            ),
         };
-        format!(
-            "note: the new password is for {registry} (user {}), as in secret \"{}\"{origin}",
-            escaped(username),
-            self.id.name
-        )
+        Err(Failure::usage(format!(
+            "{cause}. Nothing was sent. Specify the registry that the new password is for with \
+             --docker-server. To see the changes: `pi secret history {name} -n {namespace} -r {region}`"
+        )))
     }
 
     /// For a caller that cannot read the stored login, the registry defaults to Docker Hub, as in
@@ -197,20 +216,17 @@ impl Update<'_> {
     fn cannot_look_up(&self, region: Region<'_>) -> Failure {
         Failure::usage(format!(
             "you do not have permission to look up the registry and username of secret \"{}\" in {region}, \
-             which needs the role \"access\". Specify --docker-server and --docker-username. That \
-             login then replaces all logins of the secret",
+             which needs the role \"access\". Specify --docker-server and --docker-username",
             self.id.name
         ))
     }
 }
 
-/// The two consecutive versions between which the secret's registries last changed.
-fn last_change_of_registries(versions: &[Version]) -> Option<(&Version, &Version)> {
-    let is_within = |a: &Version, b: &Version| {
-        registries(a).iter().all(|one| registries(b).iter().any(|other| same_registry(one, other)))
-    };
-    let mut pairs = versions.iter().zip(versions.iter().skip(1));
-    pairs.rfind(|(before, after)| !is_within(before, after) || !is_within(after, before))
+/// Whether two lists name the same registries, in any spelling.
+fn are_same(a: &[String], b: &[String]) -> bool {
+    let is_within =
+        |a: &[String], b: &[String]| a.iter().all(|one| b.iter().any(|other| same_registry(one, other)));
+    is_within(a, b) && is_within(b, a)
 }
 
 fn is_same_login(a: &PayloadArgs, b: &PayloadArgs) -> bool {

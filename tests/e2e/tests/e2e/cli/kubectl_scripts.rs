@@ -127,7 +127,7 @@ async fn a_writer_replaces_a_secret_in_place_and_keeps_the_annotations_of_pi() {
         let uid = metadata("uid");
 
         for command in ["--config ci replace", "--config ci replace --force", "replace"] {
-            let marks = "-l a=b --annotation old=1 --annotation secrets.pi/personal-logins=r.test";
+            let marks = "-l a=b --merge --annotation old=1 --annotation secrets.pi/personal-logins=r.test";
             ok(shell, &format!("pi secret update db {LOGIN}=second {marks}"));
             assert_eq!(ok(shell, &format!("pi {command} -f db.yaml")), "secret/db replaced\n");
 

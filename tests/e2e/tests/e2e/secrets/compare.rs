@@ -111,7 +111,7 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apply_warns_of_an_outdated_export_and_of_a_removed_login() {
+async fn apply_warns_of_an_outdated_copy_and_of_a_removed_login() {
     const OUTDATED: &str = "older than the stored secret";
     let (cluster, pi) = start("outdated").await;
     let export =
@@ -126,12 +126,11 @@ async fn apply_warns_of_an_outdated_export_and_of_a_removed_login() {
     assert!(!pi.line(&apply(&before, EU), Exit::Success).await.contains(OUTDATED));
 
     pi.line(&format!("secret update db {LOGIN}=hidden-2"), Exit::Success).await;
-    assert!(pi.line(&apply(&before, US), Exit::Success).await.contains(OUTDATED));
+    pi.line(&apply(&before, US), Exit::Error).await;
     assert_advice(&pi, &apply(&export(EU).await, US), Exit::Success, OUTDATED).await;
     assert!(!pi.line(&apply(&export(US).await, EU), Exit::Success).await.contains(OUTDATED));
 
     pi.line(&format!("secret update db --merge {}=hidden-3", LOGIN.replace(":1", ":2")), Exit::Success).await;
-    assert!(
-        pi.line(&apply(&before, US), Exit::Success).await.contains("the login for 127.0.0.1:2 was removed")
-    );
+    let copied = pi.line(&apply(&export(EU).await, US), Exit::Success).await;
+    assert!(copied.contains("the login for 127.0.0.1:2 was removed"), "{copied}");
 }

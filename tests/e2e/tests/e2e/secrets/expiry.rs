@@ -74,11 +74,11 @@ async fn each_other_write_of_a_login_removes_its_date_with_a_note() {
 
         let store = r#"echo '{"ServerURL": "r.test", "Username": "bob", "Secret": "x"}' | docker-credential-pi store"#;
         for write in [
-            "pi secret update db --docker-password-stdin",
+            "pi secret update db --docker-password=another",
             &format!("pi secret update db {LOGIN} --merge"),
             &format!("pi --config ci.yaml secret update db {LOGIN}"),
             "pi secret update db --from-file=config.json",
-            "DOCKER_CONFIG=. pi secret update db --from-docker-config",
+            "DOCKER_CONFIG=. pi secret update db --from-docker-config --renew",
             "pi apply -f db.yaml",
             "pi secret rotate db --docker-server=r.test --docker-password=second",
             &format!("export PI_LOGIN_SECRET=db; {store}"),
@@ -119,7 +119,7 @@ async fn expires_alone_changes_only_the_date_of_one_login() {
 
         run(shell, &format!("{update} --docker-server=r.test"), Exit::Success);
         assert_eq!([date(shell, "db"), date(shell, "db -r eu-west1")], [DATE; 2]);
-        run(shell, "pi secret update db --docker-server=r.test --docker-password-stdin -r eu-west1", Exit::Success);
+        run(shell, "pi secret update db --docker-server=r.test --docker-password=another -r eu-west1", Exit::Success);
         assert_eq!(date(shell, "db -r eu-west1"), "2300-01-01T00:00:00Z");
 
         let copy = "pi secret get db --reveal -r eu-west1 | pi secret create copy --from-file=- --expires 2200-01-01";

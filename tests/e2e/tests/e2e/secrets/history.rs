@@ -1,6 +1,7 @@
 //! `pi secret history`, `pi secret rollback`, `--purge`, `pi secret list --deleted`, and what an
 //! update reads in the history.
 
+use pi_e2e::files::write_in;
 use pi_e2e::{Exit, Pi, US, shared, tenant};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,11 +80,15 @@ async fn a_new_password_does_not_follow_a_registry_that_another_credential_store
     // Another credential may change the password, and the spelling of the registry.
     alice.line(&format!("secret create db {}", login("127.0.0.1:1")), Exit::Success).await;
     ci.line(&format!("secret update db {}", login("https://127.0.0.1:1/")), Exit::Success).await;
-    let note = "is for https://127.0.0.1:1/ (user bob), as in secret \"db\", last stored by ci";
+    let note = "is for https://127.0.0.1:1/ (user bob)";
     assert!(rotate(Exit::Success).await.contains(note));
 
     // A later change that keeps the address does not hide the one that replaced it.
-    ci.line(&format!("secret update db {}", login("127.0.0.1:2")), Exit::Success).await;
+    let move_to = |server: &str| {
+        let payload = super::team::payload(&[(server, "pw")]).to_string();
+        format!("secret update db --from-file={}", write_in(dir.path(), "payload.json", &payload))
+    };
+    ci.line(&move_to("127.0.0.1:2"), Exit::Success).await;
     ci.line(&format!("secret update db {}2", login("127.0.0.1:2")), Exit::Success).await;
     alice.line("secret rollback db", Exit::Success).await;
     for more in ["", " --verify", " --docker-username=al", " --docker-username=al --merge"] {
@@ -91,7 +96,7 @@ async fn a_new_password_does_not_follow_a_registry_that_another_credential_store
         assert!(refused.contains("ci changed the registry of secret \"db\""), "{refused}");
         assert!(refused.contains("from https://127.0.0.1:1/ to 127.0.0.1:2"), "{refused}");
     }
-    alice.line(&format!("secret update db {}", login("127.0.0.1:1")), Exit::Success).await;
+    alice.line(&move_to("127.0.0.1:1"), Exit::Success).await;
     rotate(Exit::Success).await;
 
     ci.line("secret delete db", Exit::Success).await;
@@ -101,6 +106,6 @@ async fn a_new_password_does_not_follow_a_registry_that_another_credential_store
     // Without the role "access", the default of Docker Hub must already be the secret's registry.
     let by_default = "secret update db --docker-username=al --docker-password=new";
     assert!(ci.line(by_default, Exit::Usage).await.contains("--docker-server is required"));
-    ci.line(&format!("secret update db {}", login("docker.io")), Exit::Success).await;
+    ci.line(&move_to("docker.io"), Exit::Success).await;
     assert!(ci.line(by_default, Exit::Success).await.contains("the login is for Docker Hub"));
 }

@@ -114,25 +114,25 @@ async fn a_refused_credential_is_stored_by_no_command_in_no_region() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_token_is_stored_with_one_warning() {
+async fn an_expired_token_gets_one_warning_wherever_it_is_stored() {
     let cluster = shared().await.unwrap();
     let site = Site::start(&cluster).await;
     let token = |expiration: u64| STANDARD.encode(json!({ "expiration": expiration }).to_string());
     let expired = site.file("expired.json", site.registry.payload("bob", &token(1_000_000_000)));
     let valid = site.file("valid.json", site.registry.payload("bob", &token(99_000_000_000)));
-    let manifest = site.file("db.yaml", site.manifest("db", &token(1_000_000_001)));
+    let manifest = site.file("db.yaml", site.manifest("db", &token(1_000_000_000)));
 
     let warning = format!("the registry token for {} expired ", site.registry.address());
     for (line, warnings) in [
         (format!("secret create db --from-file={expired}"), 1),
         (format!("secret update db --from-file={valid}"), 0),
-        (format!("secret update db --from-file={expired}"), 1),
+        (format!("secret update db --from-file={expired} --force"), 1),
         (format!("apply -f {manifest}"), 1),
     ] {
         let line = format!("{line} -r {US},{EU}");
         let ran = site.pi.ok(&line.split(' ').collect::<Vec<_>>()).await;
         assert_eq!(ran.err.matches(&warning).count(), warnings, "{line}: {ran:?}");
     }
-    assert_eq!(site.stored().await, "db=4 db=4 ");
+    assert_eq!(site.stored().await, "db=3 db=3 ");
     assert!(site.registry.requests().unwrap().is_empty(), "only --verify asks a registry");
 }

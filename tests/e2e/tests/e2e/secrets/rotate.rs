@@ -147,6 +147,54 @@ async fn a_label_does_not_make_a_login_the_later_one() {
     pi.line(&format!("secret create db -r {EU} {SERVER} {login}"), Exit::Success).await;
     pi.line("label secret db team=web", Exit::Success).await;
     let refused = pi.line(ROTATE, Exit::Error).await;
-    let advice = format!("`pi secret update db --merge {SERVER} --docker-password-stdin -n default -r {EU}`");
+    let advice = format!("`pi secret update db {SERVER} --docker-password-stdin -n default -r {EU}`");
     assert!(refused.contains(&advice), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_registry_that_refuses_the_new_password_and_not_the_old_one_stops_a_rotation() {
+    let mut registry = Registry::start(&[("bob", "old-pw")]).await.unwrap();
+    let server = format!("--docker-server={}", registry.address());
+    let (_cluster, pi) = start("rotate-typo", &server).await;
+    let ca = format!("--registry-ca={}", registry.ca().display());
+    let rotate = |rest: &str| format!("secret rotate db {server} {ca} --docker-password={rest}");
+
+    let refused = pi.line(&rotate("new-pw"), Exit::Error).await;
+    assert!(refused.contains("refuses the new login, but not the old one"), "{refused}");
+    pi.line(&rotate("new-pw --force --verify"), Exit::Error).await;
+    assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
+    pi.line(&rotate("new-pw --force"), Exit::Success).await;
+
+    let both_refused = pi.line(&rotate("third-pw"), Exit::Success).await;
+    assert!(both_refused.contains("the registry refuses it, and the old password too"), "{both_refused}");
+
+    registry.set_password("bob", "fourth-pw").unwrap();
+    let accepted = pi.line(&rotate("fourth-pw"), Exit::Success).await;
+    assert!(!accepted.contains("untested"), "{accepted}");
+
+    registry.stop();
+    assert!(pi.line(&rotate("fifth-pw"), Exit::Success).await.contains("the new password is untested"));
+    assert_eq!(passwords(&pi).await, ["fifth-pw"; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_that_keeps_the_old_password_gives_exit_code_7_and_other_users_are_only_counted() {
+    let (_cluster, pi) = start("rotate-left", SERVER).await;
+    let mirror = "--docker-server=mirror.test --docker-username=bob --docker-password=old-pw";
+    pi.line(&format!("secret create mirror {mirror}"), Exit::Success).await;
+    let other = "--docker-username=eve --docker-password=her-pw";
+    pi.line(&format!("secret create theirs -n web {SERVER} {other}"), Exit::Success).await;
+
+    pi.line(&format!("{ROTATE} --dry-run"), Exit::Differs).await;
+    assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
+    let printed = pi.line(ROTATE, Exit::Differs).await;
+    assert_eq!(passwords(&pi).await, ["new-pw"; 3]);
+    assert!(printed.contains("mirror.test") && !printed.contains("theirs"), "{printed}");
+    assert!(printed.contains("logins of other users for this registry are unchanged: 1"), "{printed}");
+
+    // A second run no longer knows the old password.
+    pi.line(ROTATE, Exit::Success).await;
+    pi.line(&format!("{ROTATE} --fail-if-left"), Exit::Differs).await;
+    pi.line("secret update mirror --docker-server=mirror.test --docker-password=new-pw", Exit::Success).await;
+    pi.line(&format!("{ROTATE} --fail-if-left"), Exit::Success).await;
 }

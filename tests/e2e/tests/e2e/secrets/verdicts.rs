@@ -137,8 +137,8 @@ async fn an_open_root_is_offered_the_login_and_its_refusal_fails_the_test() {
             assert_has(&refused, &["the registry rejects the login", "a token's scopes"]);
             assert_eq!(got_password(&registry), expected, "row {row}, {option}");
 
-            let passed = tester.test(&registry, RIGHT, option, Exit::Success).await;
-            assert!(passed.contains(NOT_TESTED) && !passed.contains("require"), "row {row}: {passed}");
+            let untested = tester.test(&registry, RIGHT, option, Exit::Error).await;
+            assert!(untested.contains(NOT_TESTED) && !untested.contains("require"), "row {row}: {untested}");
         }
     }
 }
@@ -153,7 +153,7 @@ async fn an_offered_login_is_judged_only_after_a_bearer_challenge_is_followed() 
     });
     let registry = registry.await;
 
-    assert_has(&tester.test(&registry, RIGHT, "--verify", Exit::Success).await, &[NOT_TESTED]);
+    assert_has(&tester.test(&registry, RIGHT, "--verify", Exit::Error).await, &[NOT_TESTED]);
     assert_has(&tester.test(&registry, "mistyped", "--verify", Exit::Error).await, &["rejects the login"]);
 }
 
@@ -172,7 +172,7 @@ async fn no_other_answer_to_an_offered_login_fails_the_test() {
             .registry(move |_, request| if sent(request) == Sent::Nothing { json() } else { answer.clone() });
         let registry = registry.await;
 
-        assert_has(&tester.test(&registry, RIGHT, "--verify", Exit::Success).await, &[NOT_TESTED]);
+        assert_has(&tester.test(&registry, RIGHT, "--verify", Exit::Error).await, &[NOT_TESTED]);
         assert_eq!(got_password(&registry), ["/v2/"]);
     }
     assert!(tokens.requests().is_empty());
@@ -198,7 +198,7 @@ async fn no_login_is_offered_to_a_web_page_after_a_redirect_or_unasked_in_plain_
         (redirects_to(moved).await, "--verify"),
         (Server::start(|_, _| json()).await, "--verify --insecure-registries=HOST"),
     ] {
-        assert_has(&tester.test(&server, RIGHT, options, Exit::Success).await, &[NOT_TESTED]);
+        assert_has(&tester.test(&server, RIGHT, options, Exit::Error).await, &[NOT_TESTED]);
         assert!(got_password(&server).is_empty(), "{:?}", server.seen());
     }
     assert!(got_password(&target).is_empty());
@@ -242,7 +242,7 @@ async fn a_server_that_answers_with_other_text_than_json_gets_no_login_and_has_n
         Answer::body("{{greeting}}"),
     ] {
         let server = tester.registry(move |_, _| answer.clone()).await;
-        assert_has(&tester.test(&server, RIGHT, "--verify", Exit::Success).await, &[NOT_TESTED]);
+        assert_has(&tester.test(&server, RIGHT, "--verify", Exit::Error).await, &[NOT_TESTED]);
         for option in ["--verify-image=HOST/app", "--verify-image=HOST/app:1"] {
             assert_has(&tester.test(&server, RIGHT, option, Exit::Error).await, &["no image can be pulled"]);
         }
@@ -254,7 +254,7 @@ async fn a_server_that_answers_with_other_text_than_json_gets_no_login_and_has_n
     for answer in [with_header, Answer::status(200), Answer::body("true"), Answer::body(r#"{"tags":["v"#)] {
         let registry = tester.registry(move |_, _| answer.clone()).await;
         assert_has(
-            &tester.test(&registry, RIGHT, "--verify-image=HOST/app", Exit::Success).await,
+            &tester.test(&registry, RIGHT, "--verify-image=HOST/app", Exit::Error).await,
             &["is public"],
         );
         assert_eq!(got_password(&registry), ["/v2/"]);

@@ -11,7 +11,7 @@ pub const LINES: &[&str] = &[
     "secret list --watch",
     "secret list --deleted",
     "secret describe",
-    "secret update db --labels=a=b",
+    "secret update db --labels=team=b",
     "secret rotate db --docker-server=*.example.com --docker-password=a",
     "secret outdated db",
     "secret delete db",

@@ -106,7 +106,10 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi pod create web --image=r.example.com/web", Exit::Error, "already exists").repaired(),
     mistake("pi apply -f regions.yaml", Exit::Error, "for several regions"),
     mistake("pi secret update db -l team=db --expect-revision 1", Exit::Error, "has been modified"),
-    mistake("pi secret update db --docker-server=r.example.com --docker-password='$PW'", Exit::Success, "unexpanded"),
+    mistake("pi secret update db --docker-server=r.example.com --docker-password='$PW'", Exit::Usage, "unexpanded"),
+    mistake(r#"echo '{"auths":{"q.example.com":{"auth":"YTpi"}}}' | pi secret update far -r eu-west1 --from-file=-"#, Exit::Success, "was removed"),
+    mistake("pi secret create db --docker-server=r.example.com --docker-username=bob --docker-password=null --dry-run=client -o yaml | pi apply -f -", Exit::Error, "placeholder")
+        .with(&[("REGISTRY", "r.example.com")]),
     mistake("pi secret update db --expires 5d >/dev/null 2>&1; pi secret update db --from-file=login.json", Exit::Success, "expiry date")
         .with(&[("TIME", "never")]),
     mistake("pi secret rotate db --docker-server=r.example.com --docker-password-stdin --expires never", Exit::Success, "only its date"),
