@@ -151,6 +151,7 @@ mod tests {
             expect_uid: None,
             expect_revision: None,
             purge: false,
+            changes_only_dates: false,
         };
         let allowed = [
             delete,

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use pi_types::SeedId;
 use pi_types::limits::VERSION_AGE_MS_MAX;
 
-use crate::{SealedPayload, SecretMeta};
+use crate::{SealedPayload, SecretMeta, codec};
 
 /// The change that stored a payload.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -79,6 +79,10 @@ pub struct Version {
     /// The encryption seed from which the payload's key is derived.
     #[n(6)]
     pub(crate) seed_id: SeedId,
+    /// Whether the payload that replaced this one differs only in the logins' dates. Evicting this
+    /// version then loses no password.
+    #[cbor(n(7), with = "codec::optional", has_nil)]
+    pub is_redated: bool,
 }
 
 impl Version {

@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use minicbor::{Decode, Encode};
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 
 use crate::{Invalid, PrincipalName, RegionName, TenantId};
 
@@ -94,6 +94,22 @@ impl fmt::Display for AccessKeyId {
 impl fmt::Debug for AccessKeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+impl<C> Encode<C> for AccessKeyId {
+    fn encode<W: encode::Write>(
+        &self,
+        encoder: &mut Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        encoder.str(self.as_str())?.ok()
+    }
+}
+
+impl<C> Decode<'_, C> for AccessKeyId {
+    fn decode(decoder: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+        decoder.str()?.parse().map_err(decode::Error::message)
     }
 }
 
@@ -270,6 +286,9 @@ pub struct CredentialRecord {
     pub disabled: bool,
     /// The creation time by the region's clock, in milliseconds since 1970.
     pub created_ms: i64,
+    /// The credential that added this record to the region, if that is known. It may have been
+    /// deleted since.
+    pub creator: Option<AccessKeyId>,
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ impl Fixture {
             grant: Grant::Tenant { tenant: "acme".parse().unwrap(), roles: Roles::ALL },
             disabled: false,
             created_ms: 0,
+            creator: None,
         };
         let records = Records::default();
         records.0.lock().insert(kid, record);

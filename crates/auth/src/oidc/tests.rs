@@ -37,6 +37,7 @@ impl Credentials for Records {
             grant: Grant::for_tenant("acme".parse().unwrap(), "pull".parse().unwrap(), raw).unwrap(),
             disabled: false,
             created_ms: 0,
+            creator: None,
         }))
     }
 }

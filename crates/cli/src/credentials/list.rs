@@ -1,5 +1,6 @@
 //! `pi credential list`: one row for each credential, or several if regions disagree about it.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
@@ -62,9 +63,11 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
 
 /// The rows, ordered by access key and regions.
 fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
+    let creators = first_creators(&answers);
     let mut by_key = BTreeMap::<String, Vec<Row>>::new();
     for (region, credentials) in answers {
-        for new in credentials {
+        for mut new in credentials {
+            new.creator_access_key_id = creators.get(&new.access_key_id).cloned().unwrap_or_default();
             let rows = by_key.entry(new.access_key_id.clone()).or_default();
 
             // Each region has its own creation time.
@@ -85,10 +88,27 @@ fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
     by_key.into_values().flatten().collect()
 }
 
+/// The creator of each access key, by its earliest record that names one. A later record may be a
+/// copy, whose creator is the operator who copied it.
+fn first_creators(answers: &[(RegionName, Vec<Credential>)]) -> BTreeMap<String, String> {
+    let records = answers.iter().flat_map(|(_, records)| records);
+    let mut records = Vec::from_iter(records.filter(|it| creator(it).is_some()));
+
+    // Of several entries with one key, the map keeps the last.
+    records.sort_by_key(|it| Reverse(it.create_time_ms));
+    records.iter().map(|it| (it.access_key_id.clone(), it.creator_access_key_id.clone())).collect()
+}
+
+/// The access key that created the credential, if the region has recorded it.
+fn creator(credential: &Credential) -> Option<&str> {
+    Some(credential.creator_access_key_id.as_str()).filter(|key| !key.is_empty())
+}
+
 /// `all` is the number of regions in the cluster, or `None` unless all of them responded.
 fn table(rows: &[Row], all: Option<usize>, now_ms: i64) -> Table<&Row> {
     // Three columns appear only if a credential has restrictions, so older scripts keep working.
     let is_restricted = rows.iter().any(|Row { credential, .. }| restrictions::of(credential).is_some());
+    let has_creators = rows.iter().any(|row| creator(&row.credential).is_some());
     Table::new(rows)
         .column("ACCESS KEY", |row| &row.credential.access_key_id)
         .column("PRINCIPAL", |row| &row.credential.principal)
@@ -103,6 +123,7 @@ fn table(rows: &[Row], all: Option<usize>, now_ms: i64) -> Table<&Row> {
         .column_if(is_restricted, "NAMESPACES", |row| restrictions::namespaces(&row.credential))
         .column_if(is_restricted, "EXPIRES", |row| restrictions::expires(&row.credential))
         .column_if(is_restricted, "LOGIN", |row| restrictions::login(&row.credential))
+        .column_if(has_creators, "CREATOR", |row| creator(&row.credential).unwrap_or("<unknown>"))
 }
 
 pub(crate) fn status(credential: &Credential, now_ms: i64) -> &'static str {
@@ -125,6 +146,9 @@ fn value(Row { credential, regions }: &Row) -> Value {
         "regions": regions,
         "creationTimestamp": timestamp(credential.create_time_ms),
     });
+    if let Some(creator) = creator(credential) {
+        value["creator"] = creator.into();
+    }
     restrictions::add_to(&mut value, credential);
     value
 }
@@ -178,6 +202,23 @@ mod tests {
             grant: Some(Grant::Tenant(grant)),
             disabled,
             create_time_ms,
+            creator_access_key_id: String::new(),
+        }
+    }
+
+    #[test]
+    fn a_row_has_the_creator_of_its_earliest_record_that_names_one() {
+        let record = |region: &str, create_time_ms, creator: &str| {
+            let creator_access_key_id = creator.to_owned();
+            let record = Credential { creator_access_key_id, ..credential("PIAKA", false, create_time_ms) };
+            (region.parse().unwrap(), vec![record])
+        };
+        let mut answers = vec![record("asia", 1, ""), record("eu", 3, "COPIER"), record("us", 2, "ALICE")];
+
+        for _ in 0..answers.len() {
+            answers.rotate_left(1);
+            let rows = merged(answers.clone());
+            assert_eq!(Vec::from_iter(rows.iter().map(|row| creator(&row.credential))), [Some("ALICE")]);
         }
     }
 

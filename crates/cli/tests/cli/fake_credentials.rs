@@ -68,6 +68,7 @@ impl Credentials for Fake {
                 grant,
                 disabled: false,
                 create_time_ms: 0,
+                creator_access_key_id: String::new(),
             };
             match stored.get(&new.access_key_id) {
                 Some(existing) if *existing != credential => {

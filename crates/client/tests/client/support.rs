@@ -49,6 +49,7 @@ pub fn signing_client(address: SocketAddr) -> (Client, impl Fn(&str, &str) -> bo
         grant: Grant::Operator,
         disabled: false,
         created_ms: 0,
+        creator: None,
     });
     let signer = Arc::new(Signer::new(access_key_id, &secret_key));
     let client = Client::builder()

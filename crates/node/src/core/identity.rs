@@ -371,6 +371,7 @@ mod tests {
             grant: Grant::Tenant { tenant: "acme".parse().unwrap(), roles },
             disabled: false,
             created_ms: 0,
+            creator: None,
         }
     }
 

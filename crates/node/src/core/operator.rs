@@ -47,6 +47,7 @@ impl Operator {
                 grant: Grant::Operator,
                 disabled: false,
                 created_ms: 0,
+                creator: None,
             })
         });
         let pending = watch::Sender::new(record.is_some());

@@ -139,6 +139,7 @@ async fn a_sealed_payload_that_is_moved_does_not_open() {
                 expect_uid: None,
                 expect_revision: None,
                 purge: false,
+                changes_only_dates: false,
             };
             plant(store, "acme", update);
         })

@@ -196,6 +196,7 @@ fn kind() -> impl Strategy<Value = CommandKind> {
                 expect_uid,
                 expect_revision,
                 purge: false,
+                changes_only_dates: false,
             }
         });
     let delete = (namespace(), name(), expect_uid(), option::of(1..u64::MAX)).prop_map(
@@ -219,8 +220,15 @@ fn kind() -> impl Strategy<Value = CommandKind> {
     let revision = || option::of(1..u64::MAX);
     let roll_back = (namespace(), name(), revision(), revision(), any::<u64>(), option::of(payload()))
         .prop_map(|(namespace, name, to_revision, expect_revision, source, payload)| {
-            let rollback =
-                pi_state::Rollback { namespace, name, to_revision, expect_revision, source, payload };
+            let rollback = pi_state::Rollback {
+                namespace,
+                name,
+                to_revision,
+                expect_revision,
+                source,
+                payload,
+                changes_only_dates: false,
+            };
             CommandKind::RollbackSecret(Box::new(rollback))
         });
     prop_oneof![create, update, delete, quota, reseal, roll_back]

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use pi_auth::jwt::Signer;
 use pi_client::admin::create_credential_request::Grant;
 use pi_client::admin::{
-    CreateCredentialRequest, FinalizeUpgradeRequest, RestrictedGrant, Restrictions, Role, SetHistoryRequest,
-    TenantGrant,
+    CreateCredentialRequest, FinalizeUpgradeRequest, GetCallerRequest, RestrictedGrant, Restrictions, Role,
+    SetHistoryRequest, TenantGrant,
 };
 use pi_client::secrets::{
     AccessImageRequest, AccessRequest, GetRequest, RollbackRequest, Secret, UpdateRequest,
 };
 use pi_client::{CallOptions, Client, Credential, Error};
 use pi_test_support::retry;
+use pi_types::docker_config::with_date;
 use tonic::Code;
 
 use crate::support::{Machine, Node, REGION, payload};
@@ -155,5 +156,41 @@ async fn an_upgraded_region_keeps_history_only_after_its_operator_turns_it_on() 
     roll_back().await.unwrap();
     let access = AccessRequest { name: "old".into(), ..Default::default() };
     assert_eq!(node.acme.access(access, CallOptions::default()).await.unwrap().payload, payload("three"));
+    node.stop();
+}
+
+#[tokio::test]
+async fn creators_and_marks_of_date_changes_need_a_finalized_upgrade() {
+    let machine = Machine::new();
+    let (node, old) = upgraded_from(&machine, "9").await;
+    let creator_of_a_new_credential = async || {
+        let client = create_credential(&node, Grant::Tenant(acme_with(Role::Puller))).await.unwrap();
+        let caller = client.get_caller(GetCallerRequest::default(), CallOptions::default()).await.unwrap();
+        caller.credential.unwrap().creator_access_key_id
+    };
+
+    // Replaces the password of this revision, changes the date three times, and then rolls back.
+    let undo_after_date_changes = async |to_revision, password| {
+        node.acme.update(update(password), CallOptions::default()).await.unwrap();
+        for year in 2201..=2203 {
+            let dated = with_date(&payload(password), None, Some(&format!("{year}-01-01T00:00:00Z")));
+            let request = UpdateRequest { payload: Some(dated.unwrap().to_vec()), ..update(password) };
+            node.acme.update(request, CallOptions::default()).await.unwrap();
+        }
+        let request = RollbackRequest { name: "old".into(), to_revision, ..Default::default() };
+        node.acme.rollback(request, CallOptions::default()).await
+    };
+
+    assert_eq!(creator_of_a_new_credential().await, "");
+    assert_refused(undo_after_date_changes(old.revision, "one").await, "VERSION_NOT_FOUND");
+
+    finalize(&node).await;
+    let operator = node.operator.get_caller(GetCallerRequest::default(), CallOptions::default()).await;
+    assert_eq!(creator_of_a_new_credential().await, operator.unwrap().credential.unwrap().access_key_id);
+
+    let good = node.acme.update(update("good"), CallOptions::default()).await.unwrap().secret.unwrap();
+    undo_after_date_changes(good.revision, "two").await.unwrap();
+    let access = AccessRequest { name: "old".into(), ..Default::default() };
+    assert_eq!(node.acme.access(access, CallOptions::default()).await.unwrap().payload, payload("good"));
     node.stop();
 }

@@ -2,6 +2,9 @@
 //!
 //! - Keeping a payload never refuses a write. At the limit of a name, its oldest version is erased.
 //!   At the limit of a tenant, the namespace with the most versions loses its oldest.
+//! - A version is *redated* if its successor has the same logins with other dates. At either limit,
+//!   the changed name first loses its oldest redated version, because that erases no password. The
+//!   version that the change adds always stays, so that a rollback undoes exactly that change.
 //! - A version stays sealed (encrypted) for its old uid and generation, so its encryption seed
 //!   counts as in use.
 //! - A rollback is an ordinary update or create with a copy that the proposing node encrypted. The
@@ -22,9 +25,10 @@ use pi_types::docker_config::PERSONAL_LOGINS;
 use pi_types::limits::{VERSIONS_PER_NAME_MAX, VERSIONS_PER_QUOTA_MAX};
 use pi_types::{Annotations, Invalid, Namespace, PrincipalName, SeedId, TenantId, Uid};
 
-use super::secrets::{Current, Earlier, SecretPath, Update, check_resealed};
+use super::secrets::{Current, Earlier, SecretPath, Successor, Update, check_resealed};
 use super::{Handled, Txn, require};
-use crate::keys::records::{ChangeKind, IndexedVersion, Share};
+use crate::keys::records::{IndexedVersion, Share};
+use crate::keys::tenant::Tenant;
 use crate::keys::{Range, SECRETS, TENANTS, VERSION_SHARES, VERSIONS, VERSIONS_BY_AGE, secret};
 use crate::{Fatal, LOSSLESS_ROLLBACKS, Origin, Outcome, Reject, Return, Rollback, SealedPayload, Version};
 
@@ -117,7 +121,9 @@ impl Txn<'_> {
                 None
             };
             let earlier = Earlier::Swap(version.end_revision);
-            let update = Update { payload, equal_to: &None, labels: &None, annotations, earlier, origin };
+            let successor = Successor::of_update(rollback.changes_only_dates);
+            let update =
+                Update { payload, equal_to: &None, labels: &None, annotations, earlier, successor, origin };
             self.update_secret(path, (None, None), update)?
         } else {
             self.create_secret(path, &version.secret.labels, &version.secret.annotations, copy, origin)?
@@ -138,7 +144,7 @@ impl Txn<'_> {
     pub(super) fn retire_payload(
         &mut self,
         path: SecretPath<'_>,
-        by: ChangeKind,
+        successor: Successor,
         earlier: Earlier,
     ) -> Result<(), Fatal> {
         let key = SECRETS.key(path);
@@ -156,19 +162,19 @@ impl Txn<'_> {
             origin: payload.origin.unwrap_or_else(|| Origin::unknown(&secret)),
             end_revision: self.entry_revision,
             end_ms: self.now_ms,
-            deleted: by == ChangeKind::Deleted,
+            deleted: successor == Successor::None,
+            is_redated: successor == Successor::Redated,
             sealed: payload.sealed.to_vec(),
             seed_id,
             secret,
         };
         let mut versions = self.versions(path)?;
-        // A rollback (`Swap`) removes the version that becomes current again. Any other change
-        // removes the name's oldest version if the name is at its limit.
+        let (tenant, namespace, _) = path;
+        // A rollback (`Swap`) removes the version that becomes current again.
         let evicted = match earlier {
             Earlier::Swap(end_revision) => versions.iter().position(|it| it.end_revision == end_revision),
-            Earlier::Keep | Earlier::Purge => (versions.len() >= VERSIONS_PER_NAME_MAX).then_some(0),
+            Earlier::Keep | Earlier::Purge => self.version_to_evict(tenant, &versions)?,
         };
-        let (tenant, namespace, _) = path;
         if let Some(at) = evicted {
             self.remove_from_index_and_counts(tenant, &versions.remove(at))?;
         }
@@ -183,6 +189,17 @@ impl Txn<'_> {
             return Ok(());
         }
         self.evict_over_limit(tenant, namespace)
+    }
+
+    /// Which of a name's `versions` must go before the name gains another, if any.
+    fn version_to_evict(&mut self, tenant: &TenantId, versions: &[Version]) -> Result<Option<usize>, Fatal> {
+        let redated = versions.iter().position(|version| version.is_redated);
+        if versions.len() >= VERSIONS_PER_NAME_MAX {
+            return Ok(redated.or(Some(0)));
+        }
+
+        let record = self.tenant(Some(tenant))?;
+        Ok(redated.filter(|_| record.versions >= versions_max(record)))
     }
 
     /// Erases all versions of a name, and returns the last.
@@ -233,9 +250,8 @@ impl Txn<'_> {
 
     /// Erases versions while the tenant has too many, after a change in the namespace `changed`.
     fn evict_over_limit(&mut self, tenant: &TenantId, changed: &Namespace) -> Result<(), Fatal> {
-        let record = *self.tenant(Some(tenant))?;
-        let limit = record.secrets_quota().saturating_mul(VERSIONS_PER_QUOTA_MAX);
-        let excess = record.versions.saturating_sub(limit).min(EVICTED_PER_ENTRY);
+        let record = self.tenant(Some(tenant))?;
+        let excess = record.versions.saturating_sub(versions_max(record)).min(EVICTED_PER_ENTRY);
         for _ in 0..excess {
             let (namespace, share) = self.largest_share(tenant, changed)?;
             self.evict_oldest(tenant, &namespace, share)?;
@@ -354,6 +370,10 @@ impl Txn<'_> {
     fn versions(&mut self, path: SecretPath<'_>) -> Result<Vec<Version>, Fatal> {
         Ok(self.overlay.get(VERSIONS, path)?.unwrap_or_default())
     }
+}
+
+fn versions_max(tenant: &Tenant) -> u32 {
+    tenant.secrets_quota().saturating_mul(VERSIONS_PER_QUOTA_MAX)
 }
 
 /// The annotations of a secret after a rollback; `None` if `earlier` lists no personal logins.

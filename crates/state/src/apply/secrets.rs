@@ -31,6 +31,7 @@ pub(crate) struct Update<'a> {
     pub labels: &'a Option<Labels>,
     pub annotations: &'a Option<Annotations>,
     pub earlier: Earlier,
+    pub successor: Successor,
     /// The revision, time and author of the new payload, if the region keeps history.
     pub origin: Option<Origin>,
 }
@@ -52,6 +53,23 @@ pub(crate) enum Earlier {
     Swap(u64),
     /// Erases them all.
     Purge,
+}
+
+/// What follows the payload that a change retires.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Successor {
+    /// Another payload.
+    Other,
+    /// A payload with the same logins, but other dates.
+    Redated,
+    /// Nothing, because the secret is deleted.
+    None,
+}
+
+impl Successor {
+    pub(super) const fn of_update(changes_only_dates: bool) -> Self {
+        if changes_only_dates { Self::Redated } else { Self::Other }
+    }
 }
 
 impl Txn<'_> {
@@ -155,7 +173,7 @@ impl Txn<'_> {
             secret.generation = payload.generation;
             secret.payload_bytes = payload.plaintext_bytes;
             secret.summary = payload.summary.clone();
-            self.retire_payload(path, ChangeKind::Updated, update.earlier)?;
+            self.retire_payload(path, update.successor, update.earlier)?;
             self.write_secret(path, &secret, payload, update.origin)?;
         } else {
             // Only metadata changed. It shares a record with the payload, which is copied over.
@@ -194,7 +212,7 @@ impl Txn<'_> {
         if earlier == Earlier::Purge {
             self.purge(path)?;
         }
-        self.retire_payload(path, ChangeKind::Deleted, earlier)?;
+        self.retire_payload(path, Successor::None, earlier)?;
         self.overlay.delete(SECRETS, path)?;
         self.secret_changed(tenant, ChangeKind::Deleted, &secret)?;
         Ok(Outcome::Deleted { secret, used, quota })

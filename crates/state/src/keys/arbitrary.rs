@@ -42,14 +42,16 @@ pub(crate) fn credential() -> impl Strategy<Value = CredentialRecord> {
             .prop_map(|(node_name, region)| Grant::Kubelet { node_name, region }),
         Just(Grant::Operator),
     ];
-    (access_key(), any::<[u8; 32]>(), principal(), grant, any::<(bool, i64)>()).prop_map(
-        |(access_key_id, public_key, principal, grant, (disabled, created_ms))| CredentialRecord {
+    let creator = proptest::option::of(access_key());
+    (access_key(), any::<[u8; 32]>(), principal(), grant, any::<(bool, i64)>(), creator).prop_map(
+        |(access_key_id, public_key, principal, grant, (disabled, created_ms), creator)| CredentialRecord {
             access_key_id,
             public_key: PublicKey::from_bytes(public_key),
             principal,
             grant,
             disabled,
             created_ms,
+            creator,
         },
     )
 }

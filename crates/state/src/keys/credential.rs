@@ -20,17 +20,20 @@ pub(crate) struct StoredCredential {
     disabled: bool,
     #[n(4)]
     pub grant: Grant,
+    #[n(5)]
+    creator: Option<AccessKeyId>,
 }
 
 impl StoredCredential {
     pub(crate) fn new(credential: &CredentialRecord) -> Self {
-        let CredentialRecord { public_key, principal, grant, disabled, created_ms, .. } = credential.clone();
-        Self { public_key, principal, created_ms, disabled, grant }
+        let CredentialRecord { public_key, principal, grant, disabled, created_ms, creator, .. } =
+            credential.clone();
+        Self { public_key, principal, created_ms, disabled, grant, creator }
     }
 
     pub(crate) fn with_id(self, access_key_id: AccessKeyId) -> CredentialRecord {
-        let Self { public_key, principal, created_ms, disabled, grant } = self;
-        CredentialRecord { access_key_id, public_key, principal, grant, disabled, created_ms }
+        let Self { public_key, principal, created_ms, disabled, grant, creator } = self;
+        CredentialRecord { access_key_id, public_key, principal, grant, disabled, created_ms, creator }
     }
 }
 
@@ -39,13 +42,13 @@ pub(crate) fn encode<C, W: Write>(
     encoder: &mut Encoder<W>,
     context: &mut C,
 ) -> Result<(), Error<W::Error>> {
-    (credential.access_key_id.as_str(), StoredCredential::new(credential)).encode(encoder, context)
+    (credential.access_key_id, StoredCredential::new(credential)).encode(encoder, context)
 }
 
 pub(crate) fn decode<C>(
     decoder: &mut Decoder<'_>,
     _: &mut C,
 ) -> Result<CredentialRecord, minicbor::decode::Error> {
-    let (id, stored): (&str, StoredCredential) = decoder.decode()?;
-    Ok(stored.with_id(id.parse().map_err(minicbor::decode::Error::message)?))
+    let (id, stored): (AccessKeyId, StoredCredential) = decoder.decode()?;
+    Ok(stored.with_id(id))
 }

@@ -7,7 +7,7 @@ use pi_state::{CommandKind, NEWEST_FORMAT, PodReport, SealedPayload};
 use pi_types::docker_config::Summary;
 use pi_types::{Namespace, Uid};
 
-use crate::region::{create, create_with, delete, put_credential, update, user};
+use crate::region::{create, create_with, delete, put_credential, redate, update, user};
 use crate::support::{access_key, parse, payload, uid};
 
 fn report(instance: Option<Uid>) -> CommandKind {
@@ -25,6 +25,7 @@ fn a_command_needs_the_first_format_that_can_express_it() {
         (create(1), 2, Refused),
         (create_with(1, with_summary), 7, Refused),
         (update(1, 2), 2, Refused),
+        (redate(1, 2), 10, Refused),
         (delete(1), 2, Allowed),
         (put_credential(1, user("acme", "admin")), 2, Refused),
         (put_credential(1, user("acme", "pull")), 7, Refused),

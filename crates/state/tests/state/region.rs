@@ -94,7 +94,17 @@ pub fn update(number: u64, generation: u64) -> CommandKind {
         expect_uid: None,
         expect_revision: None,
         purge: false,
+        changes_only_dates: false,
     }
+}
+
+/// Like [`update`], for a payload that differs only in the logins' dates.
+pub fn redate(number: u64, generation: u64) -> CommandKind {
+    let mut kind = update(number, generation);
+    if let CommandKind::UpdateSecret { changes_only_dates, .. } = &mut kind {
+        *changes_only_dates = true;
+    }
+    kind
 }
 
 pub fn delete(number: u64) -> CommandKind {

@@ -209,8 +209,10 @@ pub fn show_credential(credential: &CredentialRecord) -> String {
         Grant::Kubelet { node_name, region } => format!("kubelet={node_name} region={region}"),
         Grant::Operator => "operator".to_owned(),
     };
+    let creator =
+        credential.creator.map(|key| format!(" by={}", access_key_number(&key))).unwrap_or_default();
     format!(
-        "key={} principal={} {grant} created={}{}",
+        "key={} principal={} {grant} created={}{creator}{}",
         access_key_number(&credential.access_key_id),
         credential.principal,
         credential.created_ms - EPOCH_MS,

@@ -261,6 +261,7 @@ fn the_grant_determines_the_kind_of_caller() {
         grant,
         disabled: false,
         created_ms: 0,
+        creator: None,
     };
     let grant = Grant::Kubelet { node_name: "m1".parse().unwrap(), region: "here".parse().unwrap() };
     assert_eq!(Caller::from(&record(grant)), kubelet("m1", "here"));

@@ -25,10 +25,7 @@ impl OpaqueLogin {
 
     /// Whether user, password and tokens are equal. Registries ignore the email address.
     pub fn same_as(&self, Self(other): &Self) -> bool {
-        self.0.username == other.username
-            && self.0.password == other.password
-            && self.0.identity_token == other.identity_token
-            && self.0.registry_token == other.registry_token
+        self.0.has_credentials_of(other)
     }
 }
 

@@ -93,6 +93,23 @@ pub fn removed_dates(old: &[u8], new: &[u8]) -> Vec<Option<String>> {
     dated.iter().map(|login| summary::shown(&login.key)).collect()
 }
 
+/// Whether two payloads have the same addresses, users, passwords and tokens, but other dates.
+/// Their spelling may differ too, because adding a date rewrites the JSON, and may shorten it.
+pub fn differ_only_in_dates(old: &[u8], new: &[u8]) -> bool {
+    let (Some(old), Some(new)) = (sorted_entries(old), sorted_entries(new)) else { return false };
+    let pairs = || old.iter().zip(&new);
+
+    old.len() == new.len()
+        && pairs().all(|(old, new)| old.key == new.key && old.has_credentials_of(new))
+        && pairs().any(|(old, new)| old.date_ms != new.date_ms)
+}
+
+fn sorted_entries(payload: &[u8]) -> Option<Vec<RawEntry>> {
+    let mut entries = read::read(payload).ok()?.entries?;
+    entries.sort_by(|a, b| a.key.cmp(&b.key));
+    Some(entries)
+}
+
 fn logins_of(payload: &[u8]) -> Vec<RawEntry> {
     let mut entries = read::registry_entries(payload).unwrap_or_default();
     entries.retain(|entry| entry.login().is_some());

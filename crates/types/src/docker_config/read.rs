@@ -63,6 +63,14 @@ impl RawEntry {
         self.password.is_empty() && self.has_token()
     }
 
+    /// Whether user, password and tokens are equal.
+    pub(super) fn has_credentials_of(&self, other: &Self) -> bool {
+        self.username == other.username
+            && self.password == other.password
+            && self.identity_token == other.identity_token
+            && self.registry_token == other.registry_token
+    }
+
     /// The username and secret as a credential helper returns them. `None` if there are none.
     pub(super) fn login(&self) -> Option<(&str, &str)> {
         if self.password.is_empty() && !self.identity_token.is_empty() {

@@ -19,6 +19,7 @@ fn caller(grant: Grant) -> Caller {
         grant,
         disabled: false,
         created_ms: 0,
+        creator: None,
     })
 }
 

@@ -1,7 +1,8 @@
 //! Tests the date that a login is given: which entries get it, and what reads it.
 
 use pi_types::docker_config::{
-    Age, Keyring, Logins, NoSingleLogin, Offer, Summary, check, removed_dates, with_date, write,
+    Age, Keyring, Logins, NoSingleLogin, Offer, Summary, check, differ_only_in_dates, removed_dates,
+    with_date, write,
 };
 use serde_json::{Value, json};
 
@@ -128,4 +129,27 @@ fn only_a_login_that_stays_without_its_date_is_reported() {
     }));
     let new = json!({"https://a.io": undated("pw"), "b.io": dated("new", DATE), "canary": undated("new")});
     assert_eq!(removed_dates(&old, &payload(&new)), [Some("a.io".to_owned()), None]);
+}
+
+#[test]
+fn payloads_differ_only_in_dates_if_every_login_stays() {
+    let old = payload(&json!({"a.io": undated("pw"), "b.io": undated("other")}));
+    let redated = dated("pw", DATE);
+
+    for (auths, expected) in [
+        (json!({"a.io": redated, "b.io": undated("other")}), true),
+        (json!({"a.io": undated("pw"), "b.io": undated("other")}), false),
+        (json!({"a.io": dated("new", DATE), "b.io": undated("other")}), false),
+        (json!({"a.io": redated, "b.io": undated("new")}), false),
+        (json!({"a.io": redated, "c.io": undated("other")}), false),
+        (json!({"a.io": redated}), false),
+    ] {
+        let new = payload(&auths);
+        assert_eq!(
+            [differ_only_in_dates(&old, &new), differ_only_in_dates(&new, &old)],
+            [expected; 2],
+            "{auths}"
+        );
+    }
+    assert!(!differ_only_in_dates(b"not JSON", &old));
 }

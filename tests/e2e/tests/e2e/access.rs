@@ -3,6 +3,7 @@
 
 mod audit;
 mod canary;
+mod creators;
 mod credential_copy;
 mod credentials;
 mod issuers;

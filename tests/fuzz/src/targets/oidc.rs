@@ -73,6 +73,7 @@ impl Only {
             grant: grant.expect("valid restrictions"),
             disabled: false,
             created_ms: NOW_MS,
+            creator: None,
         }))
     }
 }

@@ -51,6 +51,7 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
         grant: Grant::Operator,
         disabled: false,
         created_ms: NOW_MS,
+        creator: None,
     };
     let signer = Signer::new(access_key_id, &secret_key);
     let old = NOW_MS - 3_600_000;

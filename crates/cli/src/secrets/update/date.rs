@@ -2,8 +2,6 @@
 //!
 //! The date is in the payload, so this reads the payload, and stores it as a new version.
 
-use pi_types::limits::VERSIONS_PER_NAME_MAX;
-
 use super::Update;
 use super::stored::OldSecret;
 use crate::failure::{Failure, Result};
@@ -31,7 +29,6 @@ pub(super) fn note(rewrites: &[String]) -> String {
     let rewritten = String::from_iter(rewrites.iter().map(|how| format!(". The payload {how}")));
     format!(
         "the password stays, but a change of the date stores a new version, so a rollback without \
-         --to-revision undoes only the date. The history keeps only {VERSIONS_PER_NAME_MAX} earlier versions, \
-         so {VERSIONS_PER_NAME_MAX} such changes erase the previous password{rewritten}"
+         --to-revision undoes only the date{rewritten}"
     )
 }

@@ -142,6 +142,7 @@ pub(super) fn to_wire(record: &CredentialRecord) -> wire::Credential {
         public_key: if has_key { record.public_key.as_bytes().to_vec() } else { Vec::new() },
         disabled: record.disabled,
         create_time_ms: record.created_ms,
+        creator_access_key_id: record.creator.map(|key| key.to_string()).unwrap_or_default(),
         ..describe(&record.principal, &record.grant)
     }
 }

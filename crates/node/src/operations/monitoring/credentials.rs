@@ -46,6 +46,7 @@ mod tests {
             grant: Grant::for_tenant("acme".parse().unwrap(), Roles::ALL, raw).unwrap(),
             disabled: false,
             created_ms: 100,
+            creator: None,
         };
         assert_eq!(
             [999, 1_000, 1_099, 1_100].map(|now_ms| is_expiring(&record, now_ms)),

@@ -49,6 +49,7 @@ fn secrets(full: bool) -> Vec<CommandKind> {
             expect_uid,
             expect_revision,
             purge: false,
+            changes_only_dates: false,
         },
         CommandKind::DeleteSecret {
             namespace: parse("ns"),
@@ -165,6 +166,7 @@ fn history() -> Vec<CommandKind> {
             expect_revision: Some(2),
             source: 3,
             payload: None,
+            changes_only_dates: false,
         })),
         CommandKind::DropVersion { namespace: parse("ns"), name: parse("db"), uid: uid(1), generation: 2 },
         CommandKind::SetHistory { enabled: true },
@@ -183,11 +185,26 @@ fn declared() -> Vec<CommandKind> {
     vec![CommandKind::ApplyCredential { credential, replace: true }]
 }
 
+/// An update and a rollback that change only the logins' dates.
+fn date_changes() -> Vec<CommandKind> {
+    let mut kinds = [secrets(true), history()].concat();
+    kinds.retain_mut(|kind| {
+        match kind {
+            CommandKind::UpdateSecret { purge: false, changes_only_dates, .. } => *changes_only_dates = true,
+            CommandKind::RollbackSecret(rollback) => rollback.changes_only_dates = true,
+            _ => return false,
+        }
+        true
+    });
+    kinds
+}
+
 /// One command for each line of `golden.txt`, in order. Add new ones at the end: the callers are
 /// assigned in turn, so an insertion would change the bytes of later commands.
 fn commands() -> impl Iterator<Item = Command> {
     let callers = [Caller::Insecure, Caller::Node, Caller::Credential(AccessKeyId::from_random([0; 20]))];
-    let kinds = [secrets(false), secrets(true), security(), pods(), history(), declared()].concat();
+    let kinds =
+        [secrets(false), secrets(true), security(), pods(), history(), declared(), date_changes()].concat();
     kinds
         .into_iter()
         .zip(callers.into_iter().cycle())

@@ -87,6 +87,7 @@ fn history(state: &MemoryState, model: &Model) -> TestCaseResult {
             let found = found.iter().find(|it| it.end_revision == kept.end_revision).expect("a kept version");
             prop_assert_eq!((&found.secret, &found.origin), (&kept.secret, &kept.origin));
             prop_assert_eq!((found.end_ms, found.deleted), (kept.end_ms, kept.deleted));
+            prop_assert_eq!(found.is_redated, kept.is_redated);
             prop_assert_eq!(&found.payload().sealed, &kept.payload.sealed);
             prop_assert_eq!(found.payload().seed_id, kept.payload.seed_id);
 

@@ -179,6 +179,17 @@ const SITUATIONS: &[Situation] = &[
     ("a rollback marks a personal login again", |seen| {
         seen.after.tenants.values().any(|tenant| tenant.history.marked_again > 0)
     }),
+    // Log format 10.
+    ("a credential records its creator", |seen| seen.creator().is_some_and(|it| it == seen.command.caller)),
+    ("another caller's change keeps the creator", |seen| {
+        seen.creator().is_some_and(|it| it != seen.command.caller)
+    }),
+    ("a name loses a redated version instead of its oldest", |seen| {
+        seen.after.tenants.values().any(|tenant| tenant.history.redated_for_name > 0)
+    }),
+    ("a full tenant loses a redated version", |seen| {
+        seen.after.tenants.values().any(|tenant| tenant.history.redated_for_tenant > 0)
+    }),
 ];
 
 /// Something that a run must exercise at least once.
@@ -369,6 +380,12 @@ impl Seen<'_> {
             ) => credential.grant.roles(),
             _ => Roles::NONE,
         }
+    }
+
+    /// The creator of the credential that the command has added or changed.
+    fn creator(&self) -> Option<Caller> {
+        let Outcome::CredentialSet { credential, changed: true } = &self.answer.outcome else { return None };
+        credential.creator.map(Caller::Credential)
     }
 
     /// The caller's role, if the caller has exactly one and changes a secret of its own tenant.

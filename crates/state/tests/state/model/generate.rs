@@ -150,17 +150,29 @@ fn secret_step() -> BoxedStrategy<Step> {
     ];
     let labels = option::of(select(LABELS));
     let annotations = option::weighted(0.3, select(ANNOTATIONS));
-    let update = (path(), payload, labels, annotations, precondition(), precondition(), purge()).prop_map(
-        |(secret, payload, labels, annotations, expect_uid, expect_revision, purge)| Step::UpdateSecret {
-            secret,
-            payload,
-            labels,
-            annotations,
-            expect_uid,
-            expect_revision,
-            purge,
-        },
-    );
+    let update =
+        (path(), payload, labels, annotations, precondition(), precondition(), purge(), changes_only_dates())
+            .prop_map(
+                |(
+                    secret,
+                    payload,
+                    labels,
+                    annotations,
+                    expect_uid,
+                    expect_revision,
+                    purge,
+                    changes_only_dates,
+                )| Step::UpdateSecret {
+                    secret,
+                    payload,
+                    labels,
+                    annotations,
+                    expect_uid,
+                    expect_revision,
+                    purge,
+                    changes_only_dates,
+                },
+            );
 
     let delete = (path(), precondition(), precondition(), purge()).prop_map(
         |(secret, expect_uid, expect_revision, purge)| Step::DeleteSecret {
@@ -182,22 +194,29 @@ fn secret_step() -> BoxedStrategy<Step> {
 }
 
 fn history_step() -> BoxedStrategy<Step> {
-    let roll_back = (path(), option::of(0..4_usize), precondition(), guess(), guess(), seed()).prop_map(
-        |(secret, back, expect_revision, source, generation, seed)| Step::RollbackSecret {
-            secret,
-            back,
-            expect_revision,
-            source,
-            generation,
-            seed,
-        },
-    );
+    let roll_back =
+        (path(), option::of(0..4_usize), precondition(), guess(), guess(), seed(), changes_only_dates())
+            .prop_map(|(secret, back, expect_revision, source, generation, seed, changes_only_dates)| {
+                Step::RollbackSecret {
+                    secret,
+                    back,
+                    expect_revision,
+                    source,
+                    generation,
+                    seed,
+                    changes_only_dates,
+                }
+            });
 
     let drop = (path(), 0..3_usize).prop_map(|(secret, back)| Step::DropVersion { secret, back });
 
     let set = prop::bool::weighted(0.9).prop_map(|enabled| Step::SetHistory { enabled });
 
     prop_oneof![10 => roll_back, 1 => drop, 2 => set].boxed()
+}
+
+fn changes_only_dates() -> impl Strategy<Value = bool> {
+    prop::bool::weighted(0.4)
 }
 
 fn purge() -> impl Strategy<Value = bool> {

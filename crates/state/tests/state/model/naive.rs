@@ -13,7 +13,10 @@ mod self_service;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use pi_state::query::{AuditHead, Change};
-use pi_state::{Command, CommandKind, Outcome, Reject, Response, SealedPayload, SecretMeta, WrappedSeed};
+use pi_state::{
+    CREDENTIAL_CREATORS, Caller, Command, CommandKind, Outcome, Reject, Response, SealedPayload, SecretMeta,
+    WrappedSeed,
+};
 use pi_types::credential::{AccessKeyId, CredentialRecord, NodeName};
 use pi_types::{Namespace, SecretName, SeedId};
 
@@ -76,6 +79,10 @@ pub struct Model {
     pub keeps_history: bool,
     /// The principal of the current entry.
     pub author: String,
+    /// The creator of a credential that the current entry adds.
+    pub creator: Option<AccessKeyId>,
+    /// Whether the current entry replaces a payload with one that differs only in dates.
+    pub changes_only_dates: bool,
     pub revision: u64,
     /// The index of the current entry, which becomes the revision if the entry changes something.
     pub index: u64,
@@ -87,6 +94,15 @@ impl Model {
     pub fn apply(&mut self, index: u64, command: &Command) -> Response {
         self.index = index;
         self.author = command.principal.to_string();
+        self.creator = match command.caller {
+            Caller::Credential(id) => Some(id).filter(|_| self.log_format >= CREDENTIAL_CREATORS),
+            Caller::Insecure | Caller::Node => None,
+        };
+        self.changes_only_dates = match &command.kind {
+            CommandKind::UpdateSecret { changes_only_dates, .. } => *changes_only_dates,
+            CommandKind::RollbackSecret(rollback) => rollback.changes_only_dates,
+            _ => false,
+        };
         let admission = self.authorize(command).and_then(|()| self.requests.admit(command, self.log_format));
         match admission {
             Err(reject) => self.respond(Err(reject)),
@@ -134,6 +150,7 @@ impl Model {
                 expect_uid,
                 expect_revision,
                 purge,
+                ..
             } => {
                 let path = (tenant(), namespace, name);
                 self.check_preconditions(path, *expect_uid, *expect_revision)?;

@@ -5,9 +5,9 @@
 //! had come first. Features that the region's *log format* (its feature level) lacks are left out.
 
 use pi_state::{
-    Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR, NewCredential, NewKubelet, NewPod,
-    PAYLOAD_HISTORY, Placement, PodMeta, PodReport, RESTRICTED_CREDENTIALS, Rollback, SUMMARIES_AND_PULLERS,
-    SealedPayload, SecretMeta, WrappedSeed,
+    Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR, MARKED_DATE_CHANGES,
+    NewCredential, NewKubelet, NewPod, PAYLOAD_HISTORY, Placement, PodMeta, PodReport,
+    RESTRICTED_CREDENTIALS, Rollback, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, WrappedSeed,
 };
 use pi_types::credential::{AccessKeyId, Grant, PublicKey, RawRestrictions, Role, Roles};
 use pi_types::docker_config::Summary;
@@ -184,6 +184,7 @@ impl View<'_> {
                 expect_uid,
                 expect_revision,
                 purge,
+                changes_only_dates,
             } => {
                 let stored = self.secret(secret);
                 let (payload, equal_to) = self.update_payload(payload, &stored);
@@ -197,6 +198,7 @@ impl View<'_> {
                     expect_uid: expect_uid.map(|guess| guess_uid(guess, stored.uid)),
                     expect_revision: expect_revision.map(|guess| guess_number(guess, stored.revision)),
                     purge,
+                    changes_only_dates: changes_only_dates && self.model.log_format >= MARKED_DATE_CHANGES,
                 }
             }
             Step::DeleteSecret { secret, expect_uid, expect_revision, purge } => {
@@ -209,7 +211,15 @@ impl View<'_> {
                     purge,
                 }
             }
-            Step::RollbackSecret { secret, back, expect_revision, source, generation, seed } => {
+            Step::RollbackSecret {
+                secret,
+                back,
+                expect_revision,
+                source,
+                generation,
+                seed,
+                changes_only_dates,
+            } => {
                 let (current, version) = (self.secret(secret), self.version(secret, back.unwrap_or(1)));
                 // Generation 0 means that the secret does not exist, so it gets a new uid.
                 let target = if current.generation == 0 { uid(self.index) } else { current.uid };
@@ -225,6 +235,7 @@ impl View<'_> {
                     expect_revision: expect_revision.map(|guess| guess_number(guess, current.revision)),
                     source: guess_number(source, version.source),
                     payload: (version.generation > 0).then(|| self.seal(payload, target, generation)),
+                    changes_only_dates: changes_only_dates && self.model.log_format >= MARKED_DATE_CHANGES,
                 }))
             }
             Step::DropVersion { secret, back } => {

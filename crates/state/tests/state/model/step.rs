@@ -55,6 +55,8 @@ pub enum Step {
         expect_uid: Option<Guess>,
         expect_revision: Option<Guess>,
         purge: bool,
+        /// Left out below log format 10, which cannot express it.
+        changes_only_dates: bool,
     },
     DeleteSecret {
         secret: Path,
@@ -72,6 +74,8 @@ pub enum Step {
         /// Whether the proposer sealed the copy for the secret as it is.
         generation: Guess,
         seed: Seed,
+        /// Left out below log format 10, which cannot express it.
+        changes_only_dates: bool,
     },
     DropVersion {
         secret: Path,

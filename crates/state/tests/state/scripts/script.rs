@@ -23,6 +23,7 @@
 //! - `registries=a,b [ends=MS]` add a payload summary.
 //! - `labels=a:b,c:d annotations=…` set metadata; `labels=` clears it.
 //! - `expect_uid=N expect_revision=N` are preconditions, and `purge=true` erases earlier payloads.
+//! - `only_dates=true` marks an update or a rollback that changes only the logins' dates.
 //!
 //! `at MS` sets the proposer's clock.
 //!
@@ -181,7 +182,7 @@ impl Script {
             "history" => (None, CommandKind::SetHistory { enabled: args.next_pos() == Some("on") }),
             "rollback" => {
                 let place = place(args)?;
-                (Some(place.tenant.clone()), self.rollback(place)?)
+                (Some(place.tenant.clone()), self.rollback(place, args.take_key("only_dates").is_some())?)
             }
             _ => (args.take_key("for").map(parse), region_wide_kind(method, args)?),
         };
@@ -218,6 +219,7 @@ impl Script {
         let expect_revision = number(args.take_key("expect_revision"))?;
         let equal_to = number(args.take_key("equal_to"))?;
         let purge = args.take_key("purge").is_some();
+        let changes_only_dates = args.take_key("only_dates").is_some();
         let seed = seed_of(args, "seed")?;
         let ends = args.take_key("ends").map(str::parse).transpose()?;
         let registries =
@@ -268,6 +270,7 @@ impl Script {
                     expect_uid,
                     expect_revision,
                     purge,
+                    changes_only_dates,
                 }
             }
             _ => CommandKind::DeleteSecret { namespace, name, expect_uid, expect_revision, purge },
@@ -275,7 +278,11 @@ impl Script {
     }
 
     /// Returns an existing secret to its last earlier payload.
-    fn rollback(&self, Place { tenant, namespace, name }: Place) -> Result<CommandKind> {
+    fn rollback(
+        &self,
+        Place { tenant, namespace, name }: Place,
+        changes_only_dates: bool,
+    ) -> Result<CommandKind> {
         let current = query::get(&self.state, &tenant, &namespace, &name)?.ok_or("no such secret")?;
         let last = query::versions(&self.state, &tenant, &namespace, &name)?.pop().ok_or("no version")?;
         let copy = SealedPayload { uid: current.uid, generation: current.generation + 1, ..last.payload() };
@@ -286,6 +293,7 @@ impl Script {
             expect_revision: None,
             source: last.origin.revision,
             payload: Some(copy),
+            changes_only_dates,
         })))
     }
 

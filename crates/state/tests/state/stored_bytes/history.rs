@@ -116,6 +116,7 @@ impl History {
                 expect_uid,
                 expect_revision,
                 purge: false,
+                changes_only_dates: false,
             });
         }
         self.apply(Kind::DeleteSecret {

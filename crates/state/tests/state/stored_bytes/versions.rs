@@ -1,18 +1,31 @@
 //! Compares the bytes of earlier payloads (kept for rollbacks), of their index, and of the answers
 //! about them with `versions.txt`. Nodes of different releases must store equal bytes.
+//! `format_10.txt` has the fields that log format 10 added to payloads and credentials.
 
 use pi_state::memory::MemoryState;
-use pi_state::{Caller, Command, CommandKind, PAYLOAD_HISTORY, Read, Rollback, Txn};
+use pi_state::{
+    Caller, Command, CommandKind, MARKED_DATE_CHANGES, NewCredential, PAYLOAD_HISTORY, Read, Rollback, Txn,
+};
+use pi_types::credential::{Grant, PublicKey};
 
 use super::{assert_golden, hex};
-use crate::support::{EPOCH_MS, labels, parse, payload, request_id, uid};
+use crate::region::{create, put_credential, redate, user};
+use crate::support::{EPOCH_MS, access_key, labels, parse, payload, request_id, uid};
 
 /// Each successful change is one revision, from 1 on. A rollback names the wanted revision (`None`
 /// for the previous payload), the revision that first stored that payload, and its sealed copy.
 fn kinds() -> Vec<CommandKind> {
     let roll_back = |to_revision, source, payload| {
         let (namespace, name) = (parse("ns"), parse("db"));
-        let rollback = Rollback { namespace, name, to_revision, expect_revision: None, source, payload };
+        let rollback = Rollback {
+            namespace,
+            name,
+            to_revision,
+            expect_revision: None,
+            source,
+            payload,
+            changes_only_dates: false,
+        };
         CommandKind::RollbackSecret(Box::new(rollback))
     };
     let delete = CommandKind::DeleteSecret {
@@ -50,14 +63,38 @@ fn kinds() -> Vec<CommandKind> {
 
 #[test]
 fn earlier_payloads_keep_their_bytes() {
+    assert_golden(
+        "versions.txt",
+        &stored(PAYLOAD_HISTORY, kinds().into_iter().map(|it| (Caller::Insecure, it))),
+    );
+}
+
+#[test]
+fn redated_payloads_and_creators_keep_their_bytes() {
+    let operator = NewCredential {
+        access_key_id: access_key(1),
+        public_key: PublicKey::from_bytes([1; 32]),
+        principal: parse("alice"),
+        grant: Grant::Operator,
+    };
+    let commands = [
+        (Caller::Insecure, create(1)),
+        (Caller::Insecure, redate(1, 2)),
+        (Caller::Node, CommandKind::PutCredential(operator)),
+        (Caller::Credential(access_key(1)), put_credential(2, user("acme", "pull"))),
+    ];
+    assert_golden("format_10.txt", &stored(MARKED_DATE_CHANGES, commands));
+}
+
+/// The keys and values that the commands store in a new region.
+fn stored(format: u32, commands: impl IntoIterator<Item = (Caller, CommandKind)>) -> Vec<String> {
     let mut state = MemoryState::new();
     let mut txn = Txn::begin(&state).unwrap();
-    txn.begin_with_format(PAYLOAD_HISTORY);
-    for (index, kind) in (1..).zip(kinds()) {
+    txn.begin_with_format(format);
+    for (index, (caller, kind)) in (1..).zip(commands) {
         let tenant = (!kind.is_region_wide()).then(|| parse("acme"));
         let (principal, request_id) = (parse("alice"), request_id(EPOCH_MS, index));
-        let command =
-            Command { time_ms: EPOCH_MS, tenant, principal, caller: Caller::Insecure, request_id, kind };
+        let command = Command { time_ms: EPOCH_MS, tenant, principal, caller, request_id, kind };
         txn.apply(index, &command).unwrap();
     }
     let applied = txn.finish().unwrap();
@@ -65,5 +102,5 @@ fn earlier_payloads_keep_their_bytes() {
     pi_state::check::check(&state).unwrap();
 
     let line = |key: &Vec<u8>| Some(format!("{} {}", hex(key), hex(&state.get(key).unwrap()?)));
-    assert_golden("versions.txt", &applied.ops.keys().filter_map(line).collect::<Vec<_>>());
+    applied.ops.keys().filter_map(line).collect()
 }

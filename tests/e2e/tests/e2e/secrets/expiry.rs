@@ -97,6 +97,32 @@ async fn each_other_write_of_a_login_removes_its_date_with_a_note() {
 }
 
 #[tokio::test]
+async fn changes_of_the_date_and_their_rollbacks_never_erase_the_previous_password() {
+    with_cluster(|shell| {
+        run(shell, &format!("pi secret create db {LOGIN}"), Exit::Success);
+        let first = payload(shell, "db");
+        run(shell, "pi secret get db -o jsonpath={.metadata.resourceVersion} >first", Exit::Success);
+        run(
+            shell,
+            "echo second-password | pi secret update db --docker-server=r.test --docker-password-stdin",
+            Exit::Success,
+        );
+
+        for year in 2197..=2200 {
+            run(shell, &format!("pi secret update db --expires {year}-01-01"), Exit::Success);
+        }
+        for _ in 0..3 {
+            run(shell, "pi secret update db --expires 2300-01-01 && pi secret rollback db", Exit::Success);
+            assert_eq!(date(shell, "db"), DATE);
+        }
+
+        run(shell, "pi secret rollback db --to-revision $(cat first)", Exit::Success);
+        assert_eq!(payload(shell, "db"), first);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn expires_alone_changes_only_the_date_of_one_login() {
     with_cluster(|shell| {
         run(shell, &format!("pi secret create db {LOGIN} --all-regions"), Exit::Success);

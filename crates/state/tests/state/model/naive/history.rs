@@ -38,6 +38,10 @@ pub struct History {
     pub cleared: usize,
     /// How many rollbacks marked a personal login again.
     pub marked_again: usize,
+    /// How many redated versions were evicted for the limit of a name, instead of an older one.
+    pub redated_for_name: usize,
+    /// How many redated versions were evicted for the limit of the tenant.
+    pub redated_for_tenant: usize,
 }
 
 impl History {
@@ -61,6 +65,8 @@ pub struct Kept {
     pub end_revision: u64,
     pub end_ms: i64,
     pub deleted: bool,
+    /// Whether the next payload differs only in dates.
+    pub is_redated: bool,
     /// Whether history was turned off since.
     pub is_cleared: bool,
 }
@@ -104,6 +110,7 @@ impl Model {
             end_revision: self.index,
             end_ms: self.now_ms,
             deleted: false,
+            is_redated: self.changes_only_dates,
             is_cleared: false,
         });
         let outcome = change(self)?;
@@ -130,10 +137,31 @@ impl Model {
                 let is_rollback = matches!(outcome, Outcome::RolledBack { .. });
                 let spares_others = is_rollback && self.log_format >= LOSSLESS_ROLLBACKS;
                 let evicted_max = if spares_others { 0 } else { EVICTED_PER_ENTRY };
+                if !is_rollback {
+                    self.evict_redated(path);
+                }
                 self.keep(path, Kept { deleted: generation.is_none(), ..before }, evicted_max);
             }
         }
         Ok(outcome)
+    }
+
+    /// Evicts the name's oldest redated version, if the name or the tenant has no room for another.
+    fn evict_redated(&mut self, path: Path<'_>) {
+        let own = self.versions(path);
+        let Some(redated) = own.iter().find(|it| it.is_redated) else { return };
+        let tenant = self.tenant(path.0);
+        let is_tenant_full = tenant.history.versions.len() >= tenant.quota() as usize * PER_QUOTA_MAX;
+        let history = &mut tenant.history;
+
+        if own.len() == PER_NAME_MAX {
+            history.redated_for_name += usize::from(!own[0].is_redated);
+        } else if is_tenant_full {
+            history.redated_for_tenant += 1;
+        } else {
+            return;
+        }
+        history.versions.retain(|it| it.end_revision != redated.end_revision);
     }
 
     /// Adds a version. Evicts one if its name has too many, and up to `evicted_max` if the tenant

@@ -24,6 +24,7 @@ impl Model {
             grant: new.grant.clone(),
             disabled: present.is_some_and(|present| present.disabled),
             created_ms: present.map_or(self.now_ms, |present| present.created_ms),
+            creator: present.map_or(self.creator, |present| present.creator),
         };
         if present.is_some_and(|present| *present != credential) {
             return Err(Reject::CredentialExists);
@@ -47,12 +48,13 @@ impl Model {
         if present.grant.restrictions() == new.grant.restrictions() {
             return self.set_roles(&new.access_key_id, new.grant.roles());
         }
-        // New restrictions count as a new credential, with a new `created_ms`. Replacing a disabled
-        // one in this way would enable it again.
+        // New restrictions count as a new credential of the same creator, with a new `created_ms`.
+        // Replacing a disabled one in this way would enable it again.
         if present.disabled || !replace {
             return Err(Reject::CredentialExists);
         }
         self.credentials.remove(&new.access_key_id);
+        self.creator = present.creator;
         self.put_credential(new)
     }
 

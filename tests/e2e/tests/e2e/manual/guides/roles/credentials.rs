@@ -101,8 +101,9 @@ fn replace_a_leaked_key(site: &mut Site) {
 fn let_alice_leave(site: &mut Site) {
     site.must_run(&Operator, SECOND_CREDENTIALS);
     site.must_run(&Anyone, "store hers alice-logins --config alice.yaml");
-    let [disable, search, disable_found, list, delete] = blocks(PAGE, "When a person leaves");
-    site.follow(&disable);
+    let [disable, disable_found, list, delete] = blocks(PAGE, "When a person leaves");
+    let [search] = blocks(PAGE, "Credentials that `disable` does not list");
+    assert_has(&site.follow(&disable), &["(acme:deploy), created by", "(acme:laptop), created by"]);
     assert_disabled(site, "alice");
     assert_disabled(site, "terraform");
 
