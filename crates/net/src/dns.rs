@@ -28,6 +28,8 @@ const FRESH_FOR: Duration = Duration::from_secs(1);
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 /// Maximum number of remembered names. Pods can name any registry.
 const NAMES_MAX: usize = 1_024;
+/// Stands for a [concealed](conceal) name in the log and in errors.
+const CONCEALED: &str = "[redacted]";
 
 static SYSTEM: LazyLock<Resolver> =
     LazyLock::new(|| Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect())));
@@ -72,6 +74,12 @@ pub fn problem(address: &str) -> Option<String> {
     SYSTEM.problem(host(address))
 }
 
+/// Keeps `host` out of the log and of errors, because the name contains a password or a token. Call
+/// it before each connection to that host.
+pub fn conceal(host: &str) {
+    SYSTEM.conceal(without_brackets(host));
+}
+
 /// Runs `work` for `limit`, plus the time that this process meanwhile spends on the first lookups
 /// of names, up to [`LOOKUP_MAX`]. Returns `None` after that.
 pub async fn timeout<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
@@ -107,9 +115,10 @@ struct Name {
     /// When the last lookup ended.
     ended: Option<Instant>,
     pending_since: Option<Instant>,
-    first_began: Instant,
+    first_began: Option<Instant>,
     /// `None` while the first lookup is pending.
     first_took: Option<Duration>,
+    is_concealed: bool,
 }
 
 impl Resolver {
@@ -130,14 +139,22 @@ impl Resolver {
         Err(io::Error::other(name.describe_problem(host)))
     }
 
-    /// Starts a lookup, unless one is pending or has just ended.
-    fn refresh(&self, host: &str) -> watch::Receiver<Name> {
+    /// What is known about `host`, which may be nothing yet.
+    fn name(&self, host: &str) -> watch::Sender<Name> {
         let mut names = self.names.lock();
         if names.len() >= NAMES_MAX && !names.contains_key(host) {
             names.retain(|_, name| name.borrow().pending_since.is_some());
         }
-        let name = names.entry(host.to_owned()).or_insert_with(|| watch::Sender::new(Name::new()));
+        names.entry(host.to_owned()).or_insert_with(|| watch::Sender::new(Name::new())).clone()
+    }
 
+    fn conceal(&self, host: &str) {
+        self.name(host).send_modify(|name| name.is_concealed = true);
+    }
+
+    /// Starts a lookup, unless one is pending or has just ended.
+    fn refresh(&self, host: &str) -> watch::Receiver<Name> {
+        let name = self.name(host);
         if name.send_if_modified(Name::begin_if_outdated) {
             let (look_up, looked_up, result) = (Arc::clone(&self.look_up), host.to_owned(), name.clone());
             let started = std::thread::Builder::new().name("pi-dns".into()).spawn(move || {
@@ -186,8 +203,9 @@ impl Name {
             failure: None,
             ended: None,
             pending_since: None,
-            first_began: Instant::now(),
+            first_began: None,
             first_took: None,
+            is_concealed: false,
         }
     }
 
@@ -196,6 +214,7 @@ impl Name {
         let is_due = self.pending_since.is_none() && self.ended.is_none_or(|at| at.elapsed() >= FRESH_FOR);
         if is_due {
             self.pending_since = Some(Instant::now());
+            self.first_began = self.first_began.or(self.pending_since);
         }
         is_due
     }
@@ -205,6 +224,7 @@ impl Name {
         let took = self.pending_since.take().map_or(Duration::ZERO, |since| since.elapsed());
         let is_first = self.ended.replace(Instant::now()).is_none();
         self.first_took.get_or_insert(took);
+        let host = self.shown(host);
 
         match found {
             Ok(addresses) => {
@@ -234,11 +254,17 @@ impl Name {
 
     /// The part of the first lookup's time that lies after `start`.
     fn first_lookup_since(&self, start: Instant) -> Duration {
-        let ended = self.first_took.map_or_else(Instant::now, |took| self.first_began + took);
-        ended.saturating_duration_since(start.max(self.first_began))
+        let Some(began) = self.first_began else { return Duration::ZERO };
+        let ended = self.first_took.map_or_else(Instant::now, |took| began + took);
+        ended.saturating_duration_since(start.max(began))
+    }
+
+    fn shown<'h>(&self, host: &'h str) -> &'h str {
+        if self.is_concealed { CONCEALED } else { host }
     }
 
     fn describe_problem(&self, host: &str) -> String {
+        let host = self.shown(host);
         match &self.failure {
             Some(cause) => format!("the DNS lookup of {host} failed: {cause}"),
             None => format!("the DNS lookup of {host} has not been answered"),

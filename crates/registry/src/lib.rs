@@ -10,7 +10,7 @@
 //! - No text from a registry reaches an error or a log, because the registry received the
 //!   credential and may echo it. The one exception is the host and port of a server that cannot be
 //!   reached, in a field of [`Refused::Unreachable`], and only without the password or a token.
-//!   `pi-net` logs the name of any host whose DNS lookup fails or is slow.
+//!   `pi-net` logs the name of a host whose DNS lookup fails or is slow, under the same condition.
 
 #![warn(unreachable_pub)]
 

@@ -10,6 +10,7 @@ mod trail;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pi_net::dns;
 use pi_net::https::describe_proxy_failure;
 use pi_runtime::proxy::Protocol;
 use pi_types::docker_config::{Entry, HUB};
@@ -135,6 +136,11 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// The `HOST:PORT` of a server that the registry has named. `None` if that repeats a secret.
+    fn shown_address(&self, url: &Url) -> Option<String> {
+        self.trail.lock().address(url, self.credential.map(|it| (it.username(), it.password())))
+    }
+
     /// Requests the bytes from offset `from`, and logs in if the registry demands it. Every status
     /// other than success is a failure.
     pub async fn request(
@@ -224,6 +230,9 @@ impl<'a> Session<'a> {
             let mut request = Request::new(method.clone(), url.clone());
             request.headers_mut().clone_from(&headers);
             self.trail.lock().request(peer, &url, headers.get(AUTHORIZATION));
+            if url.host() != self.base.host() && self.shown_address(&url).is_none() {
+                dns::conceal(url.host_str().unwrap_or_default());
+            }
             let response =
                 self.connections.execute(request).await.map_err(|error| self.failure(&error, peer, &url))?;
             self.trail.lock().response(&url);

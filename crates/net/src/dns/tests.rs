@@ -150,3 +150,11 @@ async fn addresses_need_no_lookup_and_names_get_their_port() {
     let found = resolve("localhost:7", Fallback::Never).await.unwrap();
     assert!(found.iter().all(|found| found.ip().is_loopback() && found.port() == 7), "{found:?}");
 }
+
+#[tokio::test]
+async fn a_concealed_name_is_looked_up_but_not_shown() {
+    let scripted = Scripted::new();
+    scripted.resolver.conceal(HOST);
+    scripted.end_lookup(outage()).await;
+    assert_eq!(scripted.resolver.problem(HOST), Some(OUTAGE.replace(HOST, CONCEALED)));
+}

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use pi_net::https::describe_proxy_failure;
-use pi_types::docker_config::Entry;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Response, Url};
 
@@ -121,7 +120,7 @@ impl Session<'_> {
 
     /// A failed connection to `url`, with the server's address if `why` cannot name the server.
     pub(super) fn unreachable(&self, peer: Peer, url: &Url, why: String) -> Refused {
-        match self.trail.lock().address(url, self.credential.map(Entry::password)) {
+        match self.shown_address(url) {
             Some(address) if peer != Peer::Registry => Refused::Unreachable { why, address },
             _ => Refused::Failed(why),
         }

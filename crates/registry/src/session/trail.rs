@@ -12,6 +12,9 @@ use super::Peer;
 /// Maximum number of remembered headers. A long pull renews its token often, and older tokens have
 /// expired.
 const SENT_MAX: usize = 8;
+/// A username of at least this length may be a token. Shorter ones, such as `AWS`, often occur in
+/// the names of storage hosts.
+const TOKEN_BYTES_MIN: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct Trail {
@@ -39,16 +42,24 @@ impl Trail {
         self.awaited.take_if(|(_, awaited)| awaited.origin() == url.origin());
     }
 
-    /// The `HOST:PORT` of `url`, unless it contains the password or a value that was sent.
-    pub(super) fn address(&self, url: &Url, password: Option<&str>) -> Option<String> {
+    /// The `HOST:PORT` of `url`, unless it contains a secret of the login, which is given as
+    /// username and password, or a value that was sent.
+    pub(super) fn address(&self, url: &Url, login: Option<(&str, &str)>) -> Option<String> {
         let address = format!("{}:{}", url.host_str()?, url.port_or_known_default()?);
         let searched = letters_and_digits(address.as_bytes());
 
         let without_scheme = self.sent.iter().filter_map(|it| it.as_bytes().splitn(2, |b| *b == b' ').last());
-        let mut secrets = without_scheme.chain(password.map(str::as_bytes)).filter(|it| !it.is_empty());
+        let of_login = login.into_iter().flat_map(secrets_of).map(str::as_bytes);
+        let mut secrets = without_scheme.chain(of_login).filter(|it| !it.is_empty());
         let has_secret = secrets.any(|secret| searched.contains(letters_and_digits(secret).as_str()));
         (!has_secret).then_some(address)
     }
+}
+
+/// Some registries take a token as the username, with no password or a fixed one.
+fn secrets_of<'a>((username, password): (&'a str, &'a str)) -> [&'a str; 2] {
+    let may_be_token = password.is_empty() || username.len() >= TOKEN_BYTES_MIN;
+    [password, if may_be_token { username } else { "" }]
 }
 
 /// What remains of a text in a parsed host name, which is in lower case and encodes or loses other
@@ -82,7 +93,23 @@ mod tests {
             ("https://First.Token.test/", "S3cr", None),
             ("https://x-secondtoken.test/", "S3cr", None),
         ] {
-            assert_eq!(trail.address(&url.parse().unwrap(), Some(password)).as_deref(), expected, "{url}");
+            assert_eq!(
+                trail.address(&url.parse().unwrap(), Some(("bob", password))).as_deref(),
+                expected,
+                "{url}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_token_that_is_the_username_hides_an_address_too() {
+        for (host, login, is_shown) in [
+            ("t0ken.test", ("T0ken", ""), false),
+            ("ghp-0123456789abcdef.test", ("ghp_0123456789ABCDEF", "x-oauth-basic"), false),
+            ("s3.amazonaws.test", ("AWS", "S3cr"), true),
+        ] {
+            let url = format!("https://{host}/").parse().unwrap();
+            assert_eq!(Trail::default().address(&url, Some(login)).is_some(), is_shown, "{host}");
         }
     }
 }
