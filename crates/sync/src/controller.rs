@@ -5,18 +5,21 @@
 
 mod cache;
 mod events;
+mod former;
 mod observe;
 mod queue;
 mod reconcile;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use self::cache::Cache;
 use self::events::Events;
 use self::queue::{Key, Kind, Queue};
 use crate::Options;
 use crate::kubernetes::Cluster;
+use crate::plan::Identity;
 use crate::region::{ALL_NAMESPACES, Changes, PiNamespace, Region};
 use crate::report::Report;
 
@@ -27,6 +30,10 @@ pub(crate) struct Controller<'a> {
     region: &'a Region<'a>,
     cluster: &'a Cluster,
     report: &'a Report<'a>,
+    /// The mark on the copies of a sync that watches all namespaces. See `former`.
+    identity: RefCell<Option<Rc<Identity>>>,
+    /// False until the sync has asked for its identity. It writes nothing before that.
+    has_asked_identity: Cell<bool>,
     cache: RefCell<Cache>,
     queue: Queue,
     events: Events,
@@ -43,14 +50,26 @@ impl<'a> Controller<'a> {
         let selector =
             options.selector.as_ref().filter(|selector| !selector.is_everything()).map(ToString::to_string);
         let (queue, requests) = Queue::new();
-        let (cache, events) = Default::default();
-        let this = Controller { options, selector, region, cluster, report, cache, queue, events };
+        let (identity, has_asked_identity, cache, events) = Default::default();
+        let this = Controller {
+            options,
+            selector,
+            region,
+            cluster,
+            report,
+            identity,
+            has_asked_identity,
+            cache,
+            queue,
+            events,
+        };
 
         let on_change = |changes: &Changes<'_>| this.sources_changed(changes);
         let work = async |key: Key| this.work_on(&key).await;
         tokio::join!(
             region.follow(&on_change),
             cluster.follow_credential(report),
+            this.follow_identity(),
             this.observe(),
             this.send_events(),
             this.queue.run(requests, work),
@@ -78,6 +97,9 @@ impl<'a> Controller<'a> {
         // starts over. Otherwise a quick series of updates would be blocked as such a conflict.
         self.queue.forget_writes();
         for namespace in self.known_namespaces() {
+            if matches!(changes, Changes::Unknown(_)) {
+                self.enqueue_former_copies(&namespace);
+            }
             let Some(source) = self.options.rules.source_of(&namespace) else { continue };
             match changes {
                 Changes::Unknown(scope) if [source, ALL_NAMESPACES].contains(scope) => {
@@ -91,22 +113,20 @@ impl<'a> Controller<'a> {
         }
     }
 
-    /// The namespaces that get secrets, and those that may have copies from an earlier label match.
+    /// The namespaces that get secrets, and those that may have copies from an earlier label or rule.
     fn known_namespaces(&self) -> BTreeSet<String> {
         let cache = self.cache.borrow();
         let mut known: BTreeSet<String> = cache.selected.iter().cloned().collect();
-        if self.selector.is_some() {
-            known.extend(cache.secrets.namespaces().cloned());
+        if self.is_cluster_wide() {
+            known.extend(cache.namespaces().cloned());
         }
         known
     }
 
     /// Queues every object of a namespace.
     fn enqueue_namespace(&self, namespace: &str) {
-        let Some(source) = self.source_of(namespace) else { return };
-        let Some(view) = source.latest() else { return };
-
-        let mut names: BTreeSet<String> = view.secrets.keys().cloned().collect();
+        let view = self.source_of(namespace).and_then(|source| source.latest());
+        let mut names = BTreeSet::from_iter(view.iter().flat_map(|view| view.secrets.keys().cloned()));
         names.extend(self.cache.borrow().secrets.within(namespace).map(|(name, _)| name.clone()));
         names.extend(self.queue.pending_secrets(namespace));
         self.enqueue_secrets(namespace, &names);
@@ -115,21 +135,10 @@ impl<'a> Controller<'a> {
 
     /// Queues Secrets, and the service accounts that may refer to them.
     fn enqueue_secrets<'n>(&self, namespace: &str, names: impl IntoIterator<Item = &'n String>) {
-        if self.source_of(namespace).is_none() {
-            return names.into_iter().for_each(|name| self.warn_of_copy_without_rule(namespace, name));
-        }
         for name in names {
             self.queue.enqueue(Key::new(namespace, Kind::Secret, name));
         }
         self.enqueue_accounts(namespace);
-    }
-
-    /// A watch of the whole cluster also shows the copies that an earlier rule has left behind.
-    fn warn_of_copy_without_rule(&self, namespace: &str, name: &str) {
-        const CAUSE: &str = "its namespace does not match --namespaces";
-        let observed = self.cache.borrow().secrets.get(namespace, name);
-        let warning = observed.and_then(|it| self.region.owner.left_behind(namespace, &it, CAUSE));
-        self.report.advise(&Key::new(namespace, Kind::Secret, name).subject(), warning);
     }
 
     fn enqueue_accounts(&self, namespace: &str) {

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
 
+use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use k8s_openapi::api::core::v1::{Event, Secret, ServiceAccount};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, Request};
 use kube::{Api, Client};
@@ -100,6 +101,16 @@ impl Cluster {
             }
             reported = problem;
             sleep(RELOAD_EVERY).await;
+        }
+    }
+
+    /// The sync's own username. `None` if Kubernetes refuses the question, as before version 1.28.
+    pub(crate) async fn username(&self) -> Result<Option<String>, Fault> {
+        let reviews = Api::<SelfSubjectReview>::all(self.client());
+        match self.send(reviews.create(&PostParams::default(), &SelfSubjectReview::default())).await {
+            Ok(review) => Ok(review.status.and_then(|status| status.user_info?.username)),
+            Err(fault) if matches!(fault.code(), Some(403 | 404)) => Ok(None),
+            Err(fault) => Err(fault),
         }
     }
 

@@ -12,7 +12,8 @@
 //!   anything newer, however many syncs run and whichever of them are cut off. So no sync can undo
 //!   the work of another.
 //! - **Invariant:** a Secret with the labels of another cluster, region, tenant or namespace is
-//!   never changed.
+//!   never changed. The exception is this sync's own copy for a rule that it no longer has, which
+//!   is deleted.
 //! - **Invariant:** a copy is deleted only if the Raft group that answers has or had its secret.
 //! - **Invariant:** no output, metric or Event contains a payload, a token or a proxy's login.
 

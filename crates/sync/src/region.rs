@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use pi_client::admin::GetCallerRequest;
 use pi_client::regions::GetRegionRequest;
 use pi_client::secrets::watch_response::Kind;
 use pi_client::secrets::{AccessRequest, ListRequest, Secret, WatchRequest, WatchResponse};
@@ -95,6 +96,34 @@ impl<'a> Region<'a> {
     pub(crate) fn source<'s>(&'s self, namespace: &'s str) -> Option<PiNamespace<'s>> {
         let reader = self.readers.get(namespace).or_else(|| self.readers.get(ALL_NAMESPACES))?;
         Some(PiNamespace { namespace, reader })
+    }
+
+    /// Like [`Self::source`], for a namespace that no rule may read any more. Its views then show
+    /// no secrets, but still name the Raft group that answers.
+    pub(crate) fn former_source<'s>(&'s self, namespace: &'s str) -> Option<PiNamespace<'s>> {
+        self.source(namespace)
+            .or_else(|| Some(PiNamespace { namespace, reader: self.readers.values().next()? }))
+    }
+
+    /// Passes the credential's access key to `found`, and again after each reload of the
+    /// configuration. The key is empty if the region cannot tell it. Never returns.
+    pub(crate) async fn follow_access_key(&self, found: impl Fn(&str)) {
+        let mut clients = self.client.subscribe();
+        let mut delays = delays();
+        loop {
+            let client = clients.borrow_and_update().clone();
+            let request = GetCallerRequest { region: self.owner.region.clone() };
+            match client.get_caller(request, CallOptions::default()).await {
+                Ok(caller) => found(&caller.credential.unwrap_or_default().access_key_id),
+                Err(error) if is_temporary(&error) || is_refusal(&error) => {
+                    sleep(delays.next_delay()).await;
+                    continue;
+                }
+                Err(_) => found(""),
+            }
+            delays.reset();
+            _ = clients.changed().await;
+        }
     }
 
     /// Keeps the listings of the secrets current, and passes changes to `changed`. Never returns.

@@ -14,6 +14,7 @@ imagePullSecrets: []
 
 # The rules of `pi sync --namespaces`, such as [prod, "shared:team-*"]. With a pattern or a selector,
 # the sync can read every Secret of the cluster. Without a rule, only the renewal jobs are installed.
+# With a pattern or a selector, a namespace that you take out of the rules loses its copies.
 namespaces: []
 # With matchLabels, matchExpressions or both. A namespace that stops matching loses its copies.
 namespaceSelector: {}

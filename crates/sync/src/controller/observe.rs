@@ -217,13 +217,6 @@ impl Observer<'_> {
         drop(cache);
 
         let cache = self.controller.cache.borrow();
-        if scope.is_empty() {
-            for namespace in cache.secrets.namespaces().filter(|it| self.controller.source_of(it).is_none()) {
-                for (name, _) in cache.secrets.within(namespace) {
-                    self.controller.warn_of_copy_without_rule(namespace, name);
-                }
-            }
-        }
 
         // A Secret that has vanished is queued too: its warning must be cleared, and a service
         // account may still name it.
@@ -251,9 +244,7 @@ impl Observer<'_> {
         let subject = subject(scope, &format!("serviceaccounts named {name}"));
         let changed = |namespace: &str, account| {
             cache.borrow_mut().accounts.entry(name.to_owned()).or_default().set(namespace, name, account);
-            if self.controller.source_of(namespace).is_some() {
-                queue.enqueue(Key::new(namespace, Kind::Account, name));
-            }
+            queue.enqueue(Key::new(namespace, Kind::Account, name));
         };
 
         match update {

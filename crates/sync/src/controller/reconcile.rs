@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Controller;
 use super::queue::{Key, Kind, Trigger};
 use crate::fault::Fault;
-use crate::plan::{Account, Observed, Original, Plan, Step, Write, handover_patch};
+use crate::plan::{Account, Identity, Observed, Original, Plan, Step, Write, handover_patch};
 use crate::region::{PiNamespace, View};
 
 /// The interval for polling a Secret of another type that has the name which a copy needs.
@@ -41,18 +41,18 @@ struct Job<'a> {
     key: &'a Key,
     trigger: Trigger,
     source: PiNamespace<'a>,
-    /// False in a namespace that the label selector no longer matches.
+    identity: Option<Rc<Identity>>,
+    /// False in a namespace that the label selector no longer matches, and without a rule.
     is_selected: bool,
+    /// False if no rule copies `source` into the object's namespace any more.
+    has_rule: bool,
 }
 
 impl<'a> Controller<'a> {
     pub(super) async fn work_on(&'a self, key: &Key) {
         self.cluster.pause.over().await;
         let Some(trigger) = self.queue.trigger(key) else { return };
-        let outcome = match self.job(key, trigger) {
-            Some(job) => job.run().await,
-            None => Ok(Outcome::Done),
-        };
+        let outcome = self.run_jobs(key, trigger).await;
         // The work was dropped meanwhile, because its namespace was deleted or deselected.
         if self.queue.trigger(key).is_none() {
             return;
@@ -83,6 +83,34 @@ impl<'a> Controller<'a> {
         self.announce_if_in_sync(&key.namespace);
     }
 
+    /// Removes what former rules have left, and then follows the present rule.
+    async fn run_jobs(&'a self, key: &Key, trigger: Trigger) -> Result<Outcome, Fault> {
+        if !self.has_asked_identity.get() {
+            return Ok(Outcome::Waiting);
+        }
+
+        for former in self.former_sources(key) {
+            let Some(source) = self.region.former_source(&former) else { continue };
+            let identity = self.identity.borrow().clone();
+            let job =
+                Job { controller: self, key, trigger, source, identity, is_selected: false, has_rule: false };
+            let outcome = job.run().await?;
+
+            // The deletion of a Secret queues its name again.
+            if key.kind == Kind::Secret || !matches!(outcome, Outcome::Done) {
+                return Ok(outcome);
+            }
+        }
+
+        if key.kind == Kind::Secret && self.source_of(&key.namespace).is_none() {
+            self.warn_of_copy_without_rule(key);
+        }
+        match self.job(key, trigger) {
+            Some(job) => job.run().await,
+            None => Ok(Outcome::Done),
+        }
+    }
+
     /// `None` if the sync has nothing to do in the object's namespace.
     fn job<'j>(&'j self, key: &'j Key, trigger: Trigger) -> Option<Job<'j>> {
         let cache = self.cache.borrow();
@@ -93,7 +121,8 @@ impl<'a> Controller<'a> {
         }
 
         let source = self.source_of(&key.namespace)?;
-        Some(Job { controller: self, key, trigger, source, is_selected })
+        let identity = self.identity.borrow().clone();
+        Some(Job { controller: self, key, trigger, source, identity, is_selected, has_rule: true })
     }
 
     /// Polls a Secret that is not a pull secret, because no watch would report its deletion.
@@ -140,7 +169,7 @@ impl<'a> Controller<'a> {
         cache.announced.insert(namespace.to_owned());
     }
 
-    /// The plan for a selected namespace.
+    /// The plan for a selected namespace, without the sync's identity.
     fn plan<'p>(&'p self, namespace: &'p str, source: PiNamespace<'p>, view: &'p View) -> Plan<'p> {
         Plan {
             owner: &self.region.owner,
@@ -148,7 +177,9 @@ impl<'a> Controller<'a> {
             listing: &view.listing,
             namespace,
             selector: self.selector.as_deref(),
+            identity: None,
             is_selected: true,
+            has_rule: true,
             keep_names_for: self.options.keep_names_for,
             keep: self.options.keep,
             adopt: self.options.adopt,
@@ -176,7 +207,12 @@ impl Job<'_> {
     }
 
     fn plan<'p>(&'p self, view: &'p View) -> Plan<'p> {
-        Plan { is_selected: self.is_selected, ..self.controller.plan(&self.key.namespace, self.source, view) }
+        Plan {
+            identity: self.identity.as_deref(),
+            is_selected: self.is_selected,
+            has_rule: self.has_rule,
+            ..self.controller.plan(&self.key.namespace, self.source, view)
+        }
     }
 
     async fn reconcile_secret(&self, latest: &View) -> Result<Outcome, Fault> {
@@ -255,12 +291,17 @@ impl Job<'_> {
     async fn delete(&self, observed: &Observed) -> Result<(), Fault> {
         let Controller { cache, cluster, options, queue, region, report, .. } = self.controller;
         let Key { namespace, name, .. } = self.key;
-        self.source.check_visible(region).await?;
+        if self.has_rule {
+            self.source.check_visible(region).await?;
+        }
         queue.count_write(self.key)?;
 
         // Record the deletion first, because the watch may report it before the answer arrives.
         if !options.service_accounts.is_empty() {
-            cache.borrow_mut().with_facts(namespace, |_, facts| facts.deleted.insert(name.clone()));
+            cache.borrow_mut().with_facts(namespace, |_, facts| {
+                facts.deleted.insert(name.clone());
+                facts.former_sources.extend((!self.has_rule).then(|| self.source.namespace.to_owned()));
+            });
         }
         if cluster.delete_secret(namespace, name, observed).await? {
             report.wrote(&self.key.subject(), "deleted");
@@ -421,6 +462,9 @@ impl Job<'_> {
             let accounts = &self.controller.options.service_accounts;
             for copies in [&mut facts.deleted, &mut facts.personal] {
                 copies.retain(|copy| accounts.iter().any(|account| may_name(account.as_str(), copy)));
+            }
+            if facts.deleted.is_empty() {
+                facts.former_sources.clear();
             }
         });
     }

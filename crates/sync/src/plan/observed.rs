@@ -8,9 +8,7 @@ use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{
-    CLUSTER, GROUP, LAST_APPLIED, MANAGER, Map, NAMESPACE, Original, PLACE, REGION, SELECTORS, TENANT, UID,
-};
+use super::{CLUSTER, GROUP, LAST_APPLIED, MANAGER, Map, NAMESPACE, Original, PLACE, REGION, TENANT, UID};
 
 /// Compatibility with 0.2.0: the field manager that Kubernetes recorded for that release, which
 /// sent no name.
@@ -140,8 +138,13 @@ impl Observed {
         self.digest == Some(original.digest)
     }
 
-    pub(super) fn selectors(&self) -> impl Iterator<Item = &str> {
-        self.annotation(SELECTORS).split(';').filter(|selector| !selector.is_empty())
+    /// The entries of an annotation that is a list with semicolons.
+    pub(super) fn entries(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.annotation(key).split(';').filter(|entry| !entry.is_empty())
+    }
+
+    pub(super) fn lists(&self, key: &str, entry: &str) -> bool {
+        self.entries(key).any(|listed| listed == entry)
     }
 
     /// Describes the labels of another owner.

@@ -45,7 +45,9 @@ impl Region {
             listing: &self.listing,
             namespace: "web",
             selector: None,
+            identity: None,
             is_selected: true,
+            has_rule: true,
             keep_names_for: Duration::from_secs(86_400),
             keep: false,
             adopt: false,
@@ -554,5 +556,25 @@ fn a_copy_never_gains_a_personal_login_and_keeps_one_that_it_has() {
         // login.
         copy.labels.clear();
         assert_eq!(part_for(&copy), "other.test []");
+    }
+}
+
+#[test]
+fn without_a_rule_only_the_syncs_own_copy_from_this_installation_is_deleted() {
+    let (region, formed_again) = (first(), region("g2", &[]));
+    let own = Identity::new("account", "KEY");
+    let copy = edited(Plan { identity: Some(&own), ..region.plan() }, "a", |_| {});
+    let without_rule = |region: &Region, identity: &Identity, copy: &Observed| {
+        step(Plan { identity: Some(identity), has_rule: false, is_selected: false, ..region.plan() }, &[copy])
+    };
+
+    assert_eq!(own.source_of(&region.owner, "web", &copy), Some("prod"));
+    assert_eq!(own.source_of(&region.owner, "of-a-duplicate", &copy), None);
+    assert_eq!(without_rule(&region, &own, &copy), Step::Delete);
+    assert_left(without_rule(&formed_again, &own, &copy), "Pi may not have its password");
+    assert_eq!(without_rule(&region, &own, &region.copy("a")), Step::Nothing);
+    for other in [Identity::new("other", "KEY"), Identity::new("account", "OTHER")] {
+        assert_eq!(other.source_of(&region.owner, "web", &copy), None);
+        assert_eq!(without_rule(&region, &other, &copy), Step::Nothing);
     }
 }

@@ -129,7 +129,7 @@ impl Site {
         self.requests()
             .iter()
             .filter(is_write)
-            .filter(|it| it.code != 409 && !it.uri.contains("/events"))
+            .filter(|it| it.code != 409 && it.uri.contains("/namespaces/") && !it.uri.contains("/events"))
             .count()
     }
 

@@ -89,6 +89,64 @@ async fn a_pattern_alone_copies_namespaces_of_the_same_name_and_keeps_those_it_c
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_that_loses_its_rule_loses_the_copies_of_this_sync_only() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    site.grant("pi-sync", None).await;
+    site.create_credential("other", &site.name).await;
+    site.create("regcred", "first").await;
+    site.create_in("shared", "regcred", "shared").await;
+    site.create_in("tests", "testcred", "tests").await;
+
+    let mut namespaces = Vec::new();
+    for suffix in ["team-kept", "team-moved", "dropped", "foreign"] {
+        namespaces.push(site.plain_namespace(suffix, &[]).await);
+    }
+    let [kept, moved, dropped, foreign] = &namespaces[..] else { unreachable!() };
+    let (teams, accounts) = (format!("{}-team-*", site.name), "--service-accounts=default");
+    let other = site.sync_with("other", &[&format!("{foreign}*")], &[]);
+    let sync = site.sync(&[&teams], &[accounts, &format!("--namespaces=tests:{dropped}")]);
+    site.await_pull_secrets(dropped, &["testcred"]).await;
+    for namespace in [kept, moved, foreign] {
+        site.await_copy(namespace, "regcred", "first").await;
+    }
+    end(sync).await;
+    end(other).await;
+
+    let sync = site.sync(&[&teams], &[accounts, &format!("--namespaces=shared:{moved}")]);
+    site.await_gone(dropped, "testcred").await;
+    site.await_pull_secrets(dropped, &[]).await;
+    site.await_copy(moved, "regcred", "shared").await;
+    site.await_pull_secrets(moved, &["regcred"]).await;
+    sync.await_logged(&format!("{foreign}: secret/regcred: this sync does not update this copy")).await;
+    assert_eq!(sync.output().matches("does not update").count(), 1, "{}", sync.output());
+    end(sync).await;
+
+    for namespace in [kept, foreign] {
+        assert_eq!(site.secret(namespace, "regcred").await.unwrap()["data"], data("first"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sync_marks_its_copies_again_when_its_key_is_replaced() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    site.grant("pi-sync", None).await;
+    site.create("regcred", "first").await;
+    let dropped = site.plain_namespace("dropped", &[]).await;
+    let sync = site.sync(&[&format!("{}-*", site.name)], &[]);
+    site.await_copy(&dropped, "regcred", "first").await;
+
+    site.create_credential("successor", &site.name).await;
+    std::fs::rename(site.file("successor"), site.file("credential")).unwrap();
+    site.operator.ok(&["credential", "disable", &format!("{}:credential", site.name)]).await;
+    sync.await_logged("secret/regcred updated").await;
+    end(sync).await;
+
+    let sync = site.sync(&[&format!("{}-team-*", site.name)], &[]);
+    site.await_gone(&dropped, "regcred").await;
+    end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_named_namespace_gets_its_copies_when_it_appears() {
     let Some((_cluster, site)) = Site::shared().await else { return };
     site.create("regcred", "first").await;
