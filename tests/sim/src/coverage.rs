@@ -16,6 +16,10 @@ pub enum Situation {
     PowerCutInSync,
     /// A region that had grown to five nodes was back at three before its last fault ended.
     ResizedAmidFaults,
+    /// A new credential was listed with its creator.
+    CreatorChecked,
+    /// A secret still had its previous password after changes of its date.
+    DatesChecked,
     /// A pod waited for a secret that did not exist.
     SecretMissing,
     /// A pod's pull failed because its secret had a wrong password.

@@ -8,6 +8,7 @@ mod clients;
 mod effects;
 mod inject;
 mod rebootstrap;
+mod remembered;
 mod verify;
 
 use std::collections::{BTreeMap, VecDeque};

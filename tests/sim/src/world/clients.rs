@@ -16,7 +16,7 @@ use pi_client::Client;
 use rand::Rng as _;
 use tokio::time::{sleep, timeout};
 
-use super::{GATEWAY, Plan, Site, World, cancel, region_names};
+use super::{GATEWAY, Plan, Site, World, cancel, region_names, remembered};
 use crate::damage::Damage;
 use crate::hosts::{self, Machine};
 use crate::kubelet::Kubelet;
@@ -114,9 +114,17 @@ impl Clients {
         match self.theme {
             Theme::Brief | Theme::Busy | Theme::Resized => {
                 let machines = self.regions.concat();
-                let cancel =
-                    async { timeout(self.fault_time, cancel::run(&machines, self.shape.pause * 4)).await };
-                if let Ok(Err(error)) = self.with_faults_and_load(cancel).await {
+                let others = async {
+                    tokio::select! {
+                        biased;
+                        ended = cancel::run(&machines, self.shape.pause * 4) => ended,
+                        // New members get what the region remembers from a snapshot.
+                        ended = remembered::run(&gateway, region, self.shape.pause * 4),
+                            if self.theme == Theme::Resized => ended,
+                    }
+                };
+                let others = async { timeout(self.fault_time, others).await };
+                if let Ok(Err(error)) = self.with_faults_and_load(others).await {
                     return Err(error);
                 }
             }
