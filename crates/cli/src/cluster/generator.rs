@@ -61,6 +61,11 @@ pub(super) fn of_originals(message: &str) -> String {
     message.replace(&format!("{PREVIEW_DIR}/"), "")
 }
 
+/// The options for the last steps of a restore, which a mere mistake in the files must not stop.
+pub(super) fn after_restore() -> [OsString; 1] {
+    ["--after-restore".into()]
+}
+
 impl<'a> Generator<'a> {
     pub(super) fn new(file: &'a ClusterFile<'a>, ca_key: Option<&'a Path>) -> Self {
         // An interrupted preview may have left its copy of the keys.

@@ -52,6 +52,9 @@ pub(crate) struct Options<'a> {
     pub format: &'a [NodeChoice],
     /// A backup that the nodes must be able to decrypt.
     pub backup: Option<&'a Path>,
+    /// Whether this run is part of a restore or of a key's rotation. A mistake that stops no server
+    /// must not stop those, so it only gets a warning.
+    pub is_repair: bool,
     /// The directory that gets all output instead of the cluster file's.
     pub preview: Option<&'a Path>,
 }
@@ -159,6 +162,9 @@ impl<'a> Directory<'a> {
 
         check_hosts(file, &cluster)?;
         let sealed_by_file = check_settings(file, &cluster, &edit.contacts())?;
+        if !options.is_repair {
+            public::check_no_exposed_key(file, &cluster)?;
+        }
         let formatted: Vec<_> =
             options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
         if let Some(from) = options.import {

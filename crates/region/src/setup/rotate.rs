@@ -71,7 +71,8 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
         options.kind == Kind::SealKey || options.region.is_none(),
         "all regions share one CA. Repeat the command without `--region`"
     );
-    let generating = generate::Options { ca_key: options.ca_key, ..generate::Options::default() };
+    let generating =
+        generate::Options { ca_key: options.ca_key, is_repair: true, ..generate::Options::default() };
     let rotation = Rotation { directory: Directory::open(file, &generating)?, options };
 
     // Each Helm release gets the last step by itself, so a repeated step shows that all have it.

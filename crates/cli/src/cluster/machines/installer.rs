@@ -57,12 +57,11 @@ impl<'a> Installer<'a> {
         Self { file, generator, needs_restart: Cell::new(false), drops_region: Cell::new(false) }
     }
 
-    /// Runs `pi-region generate` without options, after the members have changed. That drops the
-    /// removed nodes' addresses from the gateways' files. Returns whether a machine's file has
-    /// changed.
-    pub(super) async fn generate_again(&self, cx: &Context) -> Result<bool> {
+    /// Runs `pi-region generate` after the members have changed. That drops the removed nodes'
+    /// addresses from the gateways' files. Returns whether a machine's file has changed.
+    pub(super) async fn generate_again(&self, options: &[OsString], cx: &Context) -> Result<bool> {
         let before = modified_times(&self.file.beside(HOSTS));
-        self.generator.generate(&[], cx).await?;
+        self.generator.generate(options, cx).await?;
         Ok(modified_times(&self.file.beside(HOSTS)) != before)
     }
 

@@ -9,7 +9,7 @@ use pi_e2e::command::succeed;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::{Exit, Generated, assert_has, eventually};
 
-use super::{assert_succeeds, generated, install};
+use super::{assert_fails, assert_succeeds, generated, install};
 
 const PUBLIC: &str = "[gateway_settings.tls]\nuser_certificate = 'user.crt'\nuser_key = 'keys/user.key'";
 
@@ -202,7 +202,7 @@ async fn deploy_stops_if_it_cannot_read_the_configured_ca_file() {
 }
 
 #[tokio::test]
-async fn generate_warns_of_a_key_beside_a_certificate_unless_git_ignores_the_file() {
+async fn generate_refuses_a_key_beside_a_certificate_unless_git_ignores_the_file() {
     let cluster = with_public_certificate().await;
     // A file that is also named as the key gets a rule.
     sh(&cluster, "cat leaf.key chain.crt >both.pem");
@@ -214,11 +214,18 @@ async fn generate_warns_of_a_key_beside_a_certificate_unless_git_ignores_the_fil
     for repository in ["true", "git init"] {
         sh(&cluster, &format!("{repository}; cat leaf.key chain.crt >user.crt"));
         let ran = cluster.generate(&[]).await.unwrap();
-        assert_succeeds(&ran, "warning: user.crt contains a private key");
+        assert_fails(&ran, "user.crt contains a private key");
+        let restoring = cluster.generate(&["--after-restore"]).await.unwrap();
+        assert_succeeds(&restoring, "warning: user.crt contains a private key");
         sh(&cluster, &format!("{}; mv new.crt user.crt; mv new.key keys/user.key", advice(&ran.err)));
         assert_accepted(&cluster, "split").await;
     }
 
+    sh(&cluster, "cat leaf.key chain.crt >keys/user.crt");
+    cluster.write_file(&format!("{THREE_NODES}\n{}", PUBLIC.replace("user.crt", "keys/user.crt"))).unwrap();
+    assert_accepted(&cluster, "moved").await;
+
+    cluster.write_file(&format!("{THREE_NODES}\n{PUBLIC}")).unwrap();
     sh(&cluster, "cat leaf.key chain.crt >user.crt; echo /user.crt >>.gitignore");
     assert_accepted(&cluster, "ignored").await;
 }
