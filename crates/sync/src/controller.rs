@@ -113,7 +113,7 @@ impl<'a> Controller<'a> {
         }
     }
 
-    /// The namespaces that get secrets, and those that may have copies from an earlier label or rule.
+    /// The namespaces that get secrets, and those that may have copies from earlier settings.
     fn known_namespaces(&self) -> BTreeSet<String> {
         let cache = self.cache.borrow();
         let mut known: BTreeSet<String> = cache.selected.iter().cloned().collect();

@@ -58,11 +58,12 @@ async fn read(region: Region<'_>, revoked: &[Credential]) -> Vec<Credential> {
     }
 
     // The failure is not quoted, because its "Nothing was changed" would seem to be about the
-    // revocation. It is expected if callers revoke their own credential.
+    // revocation. It is expected if callers revoke their own credential, so the suggested command
+    // does not get this run's connection options.
     for creator in revoked.iter().filter(|it| may_create(it)) {
-        region.cx().warn(&format!(
-            "could not list the credentials that {} has created in {region}. With a credential that works \
-             there, look for that access key in the column CREATOR of `pi credential list`",
+        region.cx().show(&format!(
+            "Warning: could not list the credentials that {} has created in {region}. With a credential that \
+             works there, look for that access key in the column CREATOR of `pi credential list`",
             label(creator)
         ));
     }

@@ -118,7 +118,9 @@ async fn a_namespace_that_loses_its_rule_loses_the_copies_of_this_sync_only() {
     site.await_copy(moved, "regcred", "shared").await;
     site.await_pull_secrets(moved, &["regcred"]).await;
     sync.await_logged(&format!("{foreign}: secret/regcred: this sync does not update this copy")).await;
-    assert_eq!(sync.output().matches("does not update").count(), 1, "{}", sync.output());
+    let log = sync.output();
+    let warnings = log.lines().filter(|line| line.contains(&site.name) && line.contains("does not update"));
+    assert_eq!(warnings.count(), 1, "{log}");
     end(sync).await;
 
     for namespace in [kept, foreign] {
