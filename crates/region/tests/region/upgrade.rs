@@ -5,8 +5,8 @@ use std::sync::Arc;
 use pi_auth::jwt::Signer;
 use pi_client::admin::create_credential_request::Grant;
 use pi_client::admin::{
-    CreateCredentialRequest, FinalizeUpgradeRequest, GetCallerRequest, RestrictedGrant, Restrictions, Role,
-    SetHistoryRequest, TenantGrant,
+    CreateCredentialRequest, FinalizeUpgradeRequest, GetCallerRequest, OperatorGrant, RestrictedGrant,
+    Restrictions, Role, SetHistoryRequest, TenantGrant,
 };
 use pi_client::secrets::{
     AccessImageRequest, AccessRequest, GetRequest, RollbackRequest, Secret, UpdateRequest,
@@ -39,6 +39,10 @@ fn acme_with(role: Role) -> TenantGrant {
 
 /// Stores a new credential, and returns a client that signs with it.
 async fn create_credential(node: &Node, grant: Grant) -> Result<Client, Error> {
+    create_credential_as(&node.operator, grant).await
+}
+
+async fn create_credential_as(caller: &Client, grant: Grant) -> Result<Client, Error> {
     let (id, secret) = pi_auth::credential::generate().unwrap();
     let request = CreateCredentialRequest {
         region: REGION.into(),
@@ -47,10 +51,15 @@ async fn create_credential(node: &Node, grant: Grant) -> Result<Client, Error> {
         principal: "ci".into(),
         grant: Some(grant),
     };
-    node.operator.create_credential(request, CallOptions::default()).await?;
+    caller.create_credential(request, CallOptions::default()).await?;
 
     let signer = Arc::new(Signer::new(id, &secret));
-    Ok(node.acme.with_credential(Credential::Signer { signer, cluster: "pi".parse().unwrap() }))
+    Ok(caller.with_credential(Credential::Signer { signer, cluster: "pi".parse().unwrap() }))
+}
+
+async fn own_record(client: &Client) -> pi_client::admin::Credential {
+    let request = GetCallerRequest { region: REGION.into() };
+    client.get_caller(request, CallOptions::default()).await.unwrap().credential.unwrap()
 }
 
 async fn username_for_alpine(client: &Client) -> String {
@@ -163,10 +172,11 @@ async fn an_upgraded_region_keeps_history_only_after_its_operator_turns_it_on() 
 async fn creators_and_marks_of_date_changes_need_a_finalized_upgrade() {
     let machine = Machine::new();
     let (node, old) = upgraded_from(&machine, "9").await;
+    node.create("new").await;
+    let operator = create_credential(&node, Grant::Operator(OperatorGrant {})).await.unwrap();
     let creator_of_a_new_credential = async || {
-        let client = create_credential(&node, Grant::Tenant(acme_with(Role::Puller))).await.unwrap();
-        let caller = client.get_caller(GetCallerRequest::default(), CallOptions::default()).await.unwrap();
-        caller.credential.unwrap().creator_access_key_id
+        let client = create_credential_as(&operator, Grant::Tenant(acme_with(Role::Puller))).await.unwrap();
+        own_record(&client).await.creator_access_key_id
     };
 
     // Replaces the password of this revision, changes the date three times, and then rolls back.
@@ -185,8 +195,7 @@ async fn creators_and_marks_of_date_changes_need_a_finalized_upgrade() {
     assert_refused(undo_after_date_changes(old.revision, "one").await, "VERSION_NOT_FOUND");
 
     finalize(&node).await;
-    let operator = node.operator.get_caller(GetCallerRequest::default(), CallOptions::default()).await;
-    assert_eq!(creator_of_a_new_credential().await, operator.unwrap().credential.unwrap().access_key_id);
+    assert_eq!(creator_of_a_new_credential().await, own_record(&operator).await.access_key_id);
 
     let good = node.acme.update(update("good"), CallOptions::default()).await.unwrap().secret.unwrap();
     undo_after_date_changes(good.revision, "two").await.unwrap();
