@@ -20,8 +20,8 @@ pub fn create(home: &Home, server: Option<&str>) -> CommandOutput {
     home.pi(&args)
 }
 
-/// Stores all of Docker's logins, as a renewal job does, in a secret that had `registry`. Returns the
-/// secret's export, with the update's standard error.
+/// Stores all of Docker's logins, as a renewal job does, in a secret that had `registry`. Returns
+/// the secret's export, with the update's standard error.
 pub fn renew(home: Home, registry: &str) -> CommandOutput {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home.var("PI_SERVER", &fake.address).var("PI_INSECURE_PLAINTEXT", "true");

@@ -16,7 +16,7 @@ use pi_types::docker_config::{Logins, same_registry};
 use pi_types::terminal::escaped;
 
 use super::Update;
-use super::logins::Mode;
+use super::mode::Mode;
 use super::stored::OldSecret;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -144,8 +144,8 @@ impl Update<'_> {
         Ok(ChosenLogin { options, shown })
     }
 
-    /// Refuses if another credential made the last change of the secret's registries. If the history
-    /// shows no such change, it must reach back to the secret's creation or to the caller's own write.
+    /// Refuses if another credential made the last change of the secret's registries. A history
+    /// without such a change must reach back to the creation, or to the caller's own write.
     async fn check_who_chose(
         &self,
         region: Region<'_>,

@@ -5,43 +5,12 @@
 use pi_types::docker_config::{LoginInfo, Logins, missing_auth_warning, same_registry, with_dates_of};
 use zeroize::Zeroizing;
 
-use super::stored::OldSecret;
-use super::{SecretUpdateArgs, Update};
+use super::Update;
+use super::mode::Mode;
+use super::stored::{OldSecret, logins_of};
 use crate::failure::{Failure, Result};
-use crate::payload::{Accepted, Expiry, accept, refusal};
+use crate::payload::{Accepted, accept, refusal};
 use crate::session::Region;
-
-/// What an update does with the stored logins.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Mode {
-    Untouched,
-    /// Changes only the date of a login.
-    Date(Expiry),
-    /// Changes only the password of a login.
-    Password,
-    /// Changes the logins for registries that the secret has.
-    Edit,
-    /// Changes or adds logins.
-    Merge,
-    /// Replaces the whole payload.
-    Replace,
-}
-
-impl Mode {
-    /// The mode of an update that has a new login.
-    pub(super) fn of(args: &SecretUpdateArgs) -> Mode {
-        let options = &args.credential;
-        if options.from_file.is_none() && !options.from_docker_config && options.docker_username.is_none() {
-            Mode::Password
-        } else if args.merge {
-            Mode::Merge
-        } else if options.from_file.is_some() || args.renew {
-            Mode::Replace
-        } else {
-            Mode::Edit
-        }
-    }
-}
 
 impl Update<'_> {
     /// Whether the update takes only those of Docker's logins whose registries the secret has.
@@ -191,10 +160,6 @@ fn other_users_replaced(old: &OldSecret, new: &Logins) -> Vec<String> {
         ))
     });
     replaced.collect()
-}
-
-pub(super) fn logins_of(payload: &[u8]) -> Result<Logins> {
-    Logins::parse(payload).map_err(|invalid| Failure::local(invalid.to_string()))
 }
 
 /// Whether `logins` has an entry with the registry and username of `login`.

@@ -6,8 +6,8 @@ use pi_types::docker_config::{Logins, same_registry};
 use zeroize::Zeroizing;
 
 use super::Update;
-use super::logins::{Mode, logins_of};
-use crate::failure::Result;
+use super::mode::Mode;
+use crate::failure::{Failure, Result};
 use crate::session::{Region, required};
 
 /// The secret before the change. Its payload and logins are empty if the payload was not read.
@@ -120,4 +120,8 @@ impl Update<'_> {
             old => old.map(Some),
         }
     }
+}
+
+pub(super) fn logins_of(payload: &[u8]) -> Result<Logins> {
+    Logins::parse(payload).map_err(|invalid| Failure::local(invalid.to_string()))
 }

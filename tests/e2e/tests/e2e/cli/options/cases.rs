@@ -11,7 +11,7 @@ pub const LINES: &[&str] = &[
     "secret list --watch",
     "secret list --deleted",
     "secret describe",
-    "secret update db --labels=team=b",
+    "secret update db --labels=a=b --clear-labels",
     "secret rotate db --docker-server=*.example.com --docker-password=a",
     "secret outdated db",
     "secret delete db",
@@ -186,6 +186,9 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("config import", "--allow-exec"),
     // These need a registry: see verify.rs.
     ("secret verify", "--insecure-registries --token-servers"),
+    ("secret rotate", "--force --registry-ca --insecure-registries --token-servers"),
+    // This needs a login that looks wrong: see manifests.rs.
+    ("secret update", "--force"),
     // These need a pod that changes: see wait.rs.
     ("wait", "--timeout --fail-fast"),
     // These need a second user: see the tests of `pi-cli`.

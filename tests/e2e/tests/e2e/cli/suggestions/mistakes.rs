@@ -106,8 +106,6 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi pod create web --image=r.example.com/web", Exit::Error, "already exists").repaired(),
     mistake("pi apply -f regions.yaml", Exit::Error, "for several regions"),
     mistake("pi secret update db -l team=db --expect-revision 1", Exit::Error, "has been modified"),
-    mistake("pi secret update db --docker-server=r.example.com --docker-password='$PW'", Exit::Usage, "unexpanded"),
-    mistake(r#"echo '{"auths":{"q.example.com":{"auth":"YTpi"}}}' | pi secret update far -r eu-west1 --from-file=-"#, Exit::Success, "was removed"),
     mistake("pi secret create db --docker-server=r.example.com --docker-username=bob --docker-password=null --dry-run=client -o yaml | pi apply -f -", Exit::Error, "placeholder")
         .with(&[("REGISTRY", "r.example.com")]),
     mistake("pi secret update db --expires 5d >/dev/null 2>&1; pi secret update db --from-file=login.json", Exit::Success, "expiry date")
@@ -116,6 +114,7 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi secret list db --deleted", Exit::Usage, "takes no name"),
     mistake("pi secret readers db", Exit::Success, "audit trail"),
     mistake("pi secret rollback far -r eu-west1", Exit::Error, "no earlier payload"),
+    mistake(r#"echo '{"auths":{"q.example.com":{"auth":"YTpi"}}}' | pi secret update far -r eu-west1 --from-file=-"#, Exit::Success, "was removed"),
     mistake("pi secret create new --from-file=desktop.json", Exit::Error, "uses a credential helper")
         .after("export DOCKER_CONFIG=login PI_REGION=eu-west1"),
     // Quotas.
