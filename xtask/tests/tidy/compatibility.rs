@@ -2,7 +2,7 @@
 
 use crate::repository::{files, read, report};
 
-const MARK: &str = "Compatibility with ";
+const MARKS: [&str; 2] = ["Compatibility with ", "Rolling upgrade from "];
 
 #[test]
 fn a_mark_of_compatibility_names_a_release() {
@@ -14,7 +14,7 @@ fn a_mark_of_compatibility_names_a_release() {
         let lines = text.lines().filter(|line| is_malformed(line, &releases));
         wrong.extend(lines.map(|line| format!("{path}: {}", line.trim())));
     }
-    report(&format!("begin a line of the comment with `{MARK}RELEASE:`"), wrong);
+    report("begin a line of the comment with the mark, the release and a colon", wrong);
 }
 
 #[test]
@@ -23,6 +23,8 @@ fn the_rule_for_marks_checks_the_place_and_the_release() {
         ("    /// Compatibility with 0.7.0: its nodes send 0.", false),
         ("{{- /* Compatibility with 0.7.0: no defaults. */}}", false),
         ("let text = \"Compatibility with Docker\";", false),
+        ("// Rolling upgrade from 0.7.0: its nodes send 0.", false),
+        ("// Rolling upgrade from the last release.", true),
         ("# Compatibility with 0.7.9: no such release.", true),
         ("// Compatibility with older nodes.", true),
         ("// May be 0. Compatibility with 0.7.0: its nodes send 0.", true),
@@ -35,7 +37,8 @@ fn the_rule_for_marks_checks_the_place_and_the_release() {
 fn is_malformed(line: &str, releases: &[&str]) -> bool {
     let starts = ["///", "//!", "//", "#", "{{- /*", "{{/*"];
     let comment = starts.into_iter().find_map(|start| line.trim_start().strip_prefix(start));
-    let Some((before, after)) = comment.and_then(|comment| comment.split_once(MARK)) else { return false };
+    let marked = comment.and_then(|comment| MARKS.into_iter().find_map(|mark| comment.split_once(mark)));
+    let Some((before, after)) = marked else { return false };
 
     let names_a_release = after.split_once(':').is_some_and(|(release, _)| releases.contains(&release));
     !before.trim().is_empty() || !names_a_release
