@@ -82,19 +82,6 @@ pub(crate) struct GlobalArgs {
     pub request_id: Option<pi_types::RequestId>,
 }
 
-impl GlobalArgs {
-    /// The options that were given with an empty value, which selects their default.
-    pub(crate) fn empty_options(&self) -> impl Iterator<Item = &'static str> {
-        let options = [
-            ("--namespace", &self.namespace),
-            ("--context", &self.context),
-            ("--user", &self.user),
-            ("--server", &self.server),
-        ];
-        options.into_iter().filter(|(_, value)| value.as_deref() == Some("")).map(|(option, _)| option)
-    }
-}
-
 /// Parses `--request-timeout` as kubectl does: a duration, or a number of seconds. Every request
 /// has a deadline, so kubectl's 0 for "none" gives the longest.
 pub(crate) fn timeout(text: &str) -> Result<Duration, NotADuration> {

@@ -119,6 +119,16 @@ impl Context {
         !self.global.region.is_empty() || self.global.all_regions || self.var("PI_REGION").is_some()
     }
 
+    /// Whether the user listed the regions of this run, with `-r` or `PI_REGION`.
+    pub(crate) fn has_listed_regions(&self) -> bool {
+        self.has_chosen_regions() && !self.global.all_regions
+    }
+
+    /// Whether an environment variable is set to the empty text.
+    pub(crate) fn is_empty_var(&self, name: &str) -> bool {
+        self.vars.get(name).is_some_and(String::is_empty)
+    }
+
     /// Returns an environment variable. An empty value counts as unset.
     pub(crate) fn var(&self, name: &str) -> Option<&str> {
         self.vars.get(name).map(String::as_str).filter(|value| !value.is_empty())

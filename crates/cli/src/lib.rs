@@ -38,6 +38,7 @@ mod complete;
 pub mod config;
 mod context;
 mod credentials;
+mod empty;
 mod failure;
 mod hint;
 mod input;
@@ -91,7 +92,8 @@ pub fn main(args: ArgsOs) -> ExitCode {
             }
             cx.global = cli.global;
             cx.dry_run = cli.dry_run;
-            session::block_on(commands::run(cli.command, Cli::command, &cx))
+            let run = |()| session::block_on(commands::run(cli.command, Cli::command, &cx));
+            cli.target.check(&cx).and_then(run)
         }
         Err(error) => match root::better_message(&error).or_else(|| root::meant_command(&error, &args)) {
             Some(text) => Err(Failure::usage(text)),

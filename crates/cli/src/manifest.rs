@@ -66,6 +66,9 @@ pub struct Document {
     pub(crate) content: Content,
     /// Dropped fields and likely mistakes, without the location prefix.
     warnings: Vec<String>,
+    /// The fields that Pi would ignore although the user relies on them, without the location
+    /// prefix. They refuse the document, unless it repeats what is stored.
+    pub(crate) ignored: Vec<String>,
 }
 
 /// The identity of a document's object, and the document's location.
@@ -92,6 +95,24 @@ pub(crate) trait Definition {
 
     /// Whether both have the same payload, or the same `spec`. Their metadata may differ.
     fn has_same_content(&self, other: &Self) -> bool;
+
+    /// Whether the stored object depends on which of the two is sent last.
+    fn conflicts_with(&self, other: &Self) -> bool;
+}
+
+/// A deletion reads only the header.
+impl Definition for Header {
+    fn header(&self) -> &Header {
+        self
+    }
+
+    fn has_same_content(&self, _: &Self) -> bool {
+        true
+    }
+
+    fn conflicts_with(&self, _: &Self) -> bool {
+        false
+    }
 }
 
 impl Definition for Document {
@@ -106,6 +127,19 @@ impl Definition for Document {
             (Content::Pod(one), Content::Pod(other)) => spec(one) == spec(other),
             _ => false,
         }
+    }
+
+    fn conflicts_with(&self, other: &Self) -> bool {
+        let has_same_metadata = match (&self.content, &other.content) {
+            (Content::Secret(one), Content::Secret(other)) => {
+                one.labels == other.labels && one.annotations == other.annotations
+            }
+            (Content::Pod(one), Content::Pod(other)) => {
+                one.labels() == other.labels() && one.annotations() == other.annotations()
+            }
+            _ => false,
+        };
+        !(has_same_metadata && self.has_same_content(other))
     }
 }
 
@@ -347,7 +381,13 @@ fn read_pod(document: &Node, place: &str) -> Result<Document, String> {
 
     Ok(Document {
         header: read_header(document, Kind::Pod, place).map_err(|invalid| refusal(place, &invalid))?,
-        warnings: manifest.warnings().to_vec(),
+        warnings: manifest
+            .warnings()
+            .iter()
+            .filter(|it| !manifest.mistakes().contains(it))
+            .cloned()
+            .collect(),
+        ignored: manifest.mistakes().to_vec(),
         content: Content::Pod(Box::new(manifest)),
     })
 }

@@ -181,6 +181,10 @@ fn finish(
         accepted = Accepted { rewrites: [accepted.rewrites, dated.rewrites].concat(), ..dated };
     }
 
+    if let Some(date) = pi_types::docker_config::ignored_dates(accepted.payload.expose()).pop() {
+        return Err(Failure::local(format!("{}\nNothing was changed", refusal(place, &date))));
+    }
+
     for rewrite in &accepted.rewrites {
         cx.note(&format!("note: {place} {rewrite}"));
     }

@@ -10,6 +10,7 @@ pub(crate) mod apply;
 mod batch;
 pub(crate) mod create;
 pub(crate) mod delete;
+mod ignored;
 mod import;
 pub(crate) mod label;
 mod locate;

@@ -6,12 +6,14 @@
 mod meant;
 mod parse;
 mod slips;
+mod target;
 mod unused;
 
 use std::collections::BTreeSet;
 
 use clap::Parser;
 
+use self::target::Target;
 use crate::args::{DryRun, GlobalArgs};
 use crate::commands::Command;
 
@@ -54,6 +56,9 @@ pub(crate) struct Cli {
     /// The given options that have no effect on the command.
     #[arg(skip)]
     pub unused: BTreeSet<&'static str>,
+    /// The settings that must not be empty.
+    #[arg(skip)]
+    pub target: Target,
 }
 
 #[cfg(test)]

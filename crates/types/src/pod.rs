@@ -38,6 +38,7 @@ pub struct Manifest {
     containers: Vec<Container>,
     json: String,
     warnings: Vec<String>,
+    mistakes: Vec<String>,
 }
 
 impl std::fmt::Debug for Manifest {
@@ -133,6 +134,12 @@ impl Manifest {
     /// Warnings about unknown or ignored fields.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// The [warnings](Self::warnings) about fields that the author probably relies on: a misspelt or
+    /// misplaced field, and `spec.nodeName`.
+    pub fn mistakes(&self) -> &[String] {
+        &self.mistakes
     }
 
     /// The manifest as compact JSON, without the fields that only a server writes.

@@ -26,7 +26,7 @@ pub(crate) struct ClusterHistoryArgs {
     /// Only show what would change, and how many payloads would be erased
     #[arg(long, requires = "setting")]
     pub dry_run: bool,
-    /// Do not ask for confirmation
+    /// Do not ask for confirmation. Without a terminal, "off" requires this option
     #[arg(short = 'y', long)]
     pub yes: bool,
 }
@@ -69,8 +69,8 @@ async fn show(session: &Session) -> Result {
     tally.outcome()
 }
 
-/// Shows what each region will erase, and asks on a terminal. A region that does not answer counts
-/// as one with history, and the change itself reports its error.
+/// Shows what each region will erase, and gets the user's consent. A region that does not answer
+/// counts as one with history, and the change itself reports its error.
 async fn announce(args: &ClusterHistoryArgs, session: &Session) -> Result {
     let mut affected = Vec::new();
     for (region, answer) in session.regions().zip(session.each_region(read).await) {
@@ -84,12 +84,17 @@ async fn announce(args: &ClusterHistoryArgs, session: &Session) -> Result {
         affected.push(region.to_string());
     }
 
-    let asks = !affected.is_empty() && !args.yes && session.cx.interactive();
-    if asks
-        && !session
-            .cx
-            .confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", ")))
-    {
+    if affected.is_empty() || args.yes {
+        return Ok(());
+    }
+    if !session.cx.interactive() {
+        return Err(Failure::usage(
+            "turning history off needs a confirmation, but standard input is not a terminal. Nothing was \
+             changed. To confirm, add --yes",
+        ));
+    }
+
+    if !session.cx.confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", "))) {
         return Err(Failure::local("nothing was changed. To skip the question, add --yes"));
     }
     Ok(())

@@ -35,6 +35,8 @@ pub struct Declaration {
     pub declared: Declared,
     /// Whether `pi get` exported the document from a disabled credential.
     pub(crate) was_disabled: bool,
+    /// The regions that `pi get` exported the document from. Empty if it is no export.
+    pub(crate) origins: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -162,6 +164,7 @@ pub(super) fn read(document: &Node, kind: &str, place: &str) -> Result<Declarati
         place: place.to_owned(),
         declared,
         was_disabled: read_status(&document.get("status"), kind)?,
+        origins: optional(&document.get("status"), "regions", strings)?.unwrap_or_default(),
         warnings: not_stored.map(|field| format!("metadata.{field} is not stored for a {kind}")).collect(),
     })
 }
@@ -179,7 +182,6 @@ fn read_status(status: &Field<'_>, kind: &str) -> Result<bool, Invalid> {
 
     optional(status, "accessKey", string)?;
     optional(status, "audience", string)?;
-    optional(status, "regions", strings)?;
     Ok(optional(status, "disabled", boolean)?.unwrap_or_default())
 }
 

@@ -95,7 +95,10 @@ pub(crate) async fn run(args: &RunArgs, cx: &Context) -> Result {
         )));
     }
 
-    let manifest = manifest_of(args, cx)?;
+    let manifest = manifest_of(args)?;
+    if let Some(mistake) = manifest.mistakes().first() {
+        return Err(Failure::usage(format!("invalid --overrides: {mistake}")));
+    }
     manifest.warnings().iter().for_each(|warning| cx.warn(warning));
     let header = Header {
         place: "--overrides".to_owned(),
@@ -120,7 +123,7 @@ pub(crate) async fn run(args: &RunArgs, cx: &Context) -> Result {
         session.cx.typed = cx.typed.hidden().into();
     }
 
-    let id = locate::locate(&header, &session)?;
+    let id = locate::locate_change(&header, &session)?;
     let create = async |region: Region<'_>| {
         let done = pod::send(region, &id, &manifest, &Batch::default()).await?;
         Ok(Done { note: (!args.quiet && !cx.dry_run.is_set()).then(|| note(region, &id)), ..done })
@@ -135,7 +138,7 @@ fn note(region: Region<'_>, Id { namespace, name, .. }: &Id) -> String {
     )
 }
 
-fn manifest_of(args: &RunArgs, cx: &Context) -> Result<Manifest> {
+fn manifest_of(args: &RunArgs) -> Result<Manifest> {
     // As in kubectl, the container's arguments need no `--` before them.
     let (name, arguments) = args.words.split_first().expect("clap requires a name");
     let arguments = [arguments, &args.arguments].concat();
@@ -166,16 +169,16 @@ fn manifest_of(args: &RunArgs, cx: &Context) -> Result<Manifest> {
     }
 
     if let Some(overrides) = args.overrides.as_ref().map(Hidden::expose).filter(|text| !text.is_empty()) {
-        let has_policy = |pod: &Value| pod.pointer("/spec/containers/0/imagePullPolicy").is_some();
-        let had_policy = has_policy(&manifest);
         json_patch::merge(&mut manifest, &patch(overrides)?);
 
         // Without the policy Always, a cached image hides a wrong password.
-        if had_policy && !has_policy(&manifest) {
-            cx.warn(
-                "--overrides replaces the containers, so --image-pull-policy has no effect. Set imagePullPolicy \
-                 in --overrides",
-            );
+        if let Some(policy) = &args.pod.image_pull_policy
+            && manifest["spec"]["containers"][0]["imagePullPolicy"] != json!(policy)
+        {
+            return Err(Failure::usage(
+                "--overrides replaces the containers, and so cancels --image-pull-policy. Remove that option, \
+                 and set imagePullPolicy in --overrides",
+            ));
         }
     }
     pod::validated(&manifest)

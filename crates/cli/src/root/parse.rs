@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
+use super::target::Target;
 use super::{Cli, slips, unused};
 use crate::args::{DryRun, InvalidDryRun, help};
 
@@ -46,13 +47,14 @@ fn try_parse(definition: fn() -> Command, args: &[OsString]) -> Result<Cli, clap
 
     let dry_run = dry_run(&matches);
     let unused = unused::options(&matches);
+    let target = Target::of(&matches);
     let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition()))?;
 
     // The user is warned that `--region` has no effect, so no command may obey it.
     if cli.global.all_regions && unused.contains("region") {
         cli.global.region.clear();
     }
-    Ok(Cli { dry_run, unused, ..cli })
+    Ok(Cli { dry_run, unused, target, ..cli })
 }
 
 /// The most cautious `--dry-run` of a command and its subcommands.

@@ -9,12 +9,14 @@ use super::unused;
 use crate::hint;
 
 /// The command lines that change nothing in a region, as patterns for [`unused::is_one_of`].
-const READS: &str = "get, list, describe, watch, history !on !off, verify, compare, outdated, readers, diff, \
+pub(super) const READS: &str = "get, list, describe, watch, history !on !off, verify, compare, outdated, readers, diff, \
      info, export, auth, status, keys, backup, upgrade !finalize, config, integrate, completion, version, \
      options, wait";
 /// The command lines that delete or purge something.
 const DELETIONS: &str =
     "delete, replace --force, --purge, history off, remove-node, replace-node, restore, --again";
+/// The changes that cover all namespaces, although a user may expect `-n` to limit them.
+const IN_ALL_NAMESPACES: &str = "delete --all-namespaces, history off, set-quota, set-roles";
 
 /// `definition` builds the command tree that has parsed `args` into `matches`.
 pub(super) fn check(
@@ -43,6 +45,17 @@ pub(super) fn check(
             format!(
                 "--namespace (-n) cannot be used multiple times with different values ({first:?} and \
                  {other:?}). Run one command for each namespace\n"
+            ),
+        ));
+    }
+
+    if unused::is_one_of("--namespace", matches) && unused::is_one_of(IN_ALL_NAMESPACES, matches) {
+        let remedy = if unused::is_one_of("--all-namespaces", matches) { "-n or -A" } else { "-n" };
+        return Err(clap::Error::raw(
+            ErrorKind::ArgumentConflict,
+            format!(
+                "--namespace (-n) cannot limit this command, which applies to all namespaces. Nothing was \
+                 changed. Remove {remedy}\n"
             ),
         ));
     }

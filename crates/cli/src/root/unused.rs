@@ -1,5 +1,6 @@
 //! Finds the options that a command accepts, but has no use for. They get a warning and no error,
-//! because released scripts pass one set of options to many commands.
+//! because wrappers pass one set of options to many commands. `slips` refuses those that seem to
+//! limit a change.
 //!
 //! `tests/e2e/tests/e2e/cli/options.rs` tries each option of each command, and so checks the rules.
 

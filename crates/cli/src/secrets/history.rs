@@ -2,7 +2,10 @@
 //!
 //! The region chooses the version of a rollback, so the command needs no permission to read.
 
+use std::cell::Cell;
+
 use clap::Args;
+use futures::future::join_all;
 use pi_client::Client;
 use pi_client::secrets::version::State;
 use pi_client::secrets::{
@@ -184,6 +187,7 @@ pub(crate) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
          needs it. To see the regions' histories: `pi secret history {name} -n {namespace} --all-regions`"
     ))?;
     let now_ms = cx.now_ms();
+    let was_deleted = Cell::new(false);
 
     let roll_back = async |region: Region<'_>| -> Result<Done> {
         let request = RollbackRequest {
@@ -194,6 +198,7 @@ pub(crate) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
             expect_revision: args.expect_revision.unwrap_or(0),
         };
         let answer = region.change(Completion::Typed, Client::rollback, request).await?;
+        was_deleted.set(answer.restored);
 
         let source = answer.source_revision;
         let verb = match (answer.changed, answer.restored) {
@@ -227,7 +232,38 @@ pub(crate) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
     };
 
     let changes = session.change_once(args.output.format, roll_back);
-    session.noting_other_regions(&[session.id(Kind::Secret, &name)], changes).await.outcome()
+    let id = session.id(Kind::Secret, &name);
+    let tally = session.noting_other_regions(std::slice::from_ref(&id), changes).await;
+    if was_deleted.get() && !cx.has_chosen_regions() {
+        note_other_deletions(session, &id).await;
+    }
+    tally.outcome()
+}
+
+/// Names the other regions in which a restored secret is still deleted. These reads are only
+/// advice, so their failures are ignored.
+async fn note_other_deletions(session: &Session, id: &Id) {
+    let Id { namespace, name, .. } = id;
+    let others = session.other_regions().await.unwrap_or_default();
+    let answers = join_all(others.iter().map(|region| may_be_deleted(session.region(region), id))).await;
+
+    for (region, _) in others.iter().zip(answers).filter(|(_, answer)| matches!(answer, Ok(true))) {
+        session.cx.note(&format!(
+            "note: this command left out {region}, where secret \"{name}\" is missing too. To restore it \
+             there: `pi secret rollback {name} -n {namespace} -r {region}`"
+        ));
+    }
+}
+
+/// Whether the secret was deleted in `region`. A caller with only the role `write` cannot read the
+/// history, so for it every missing secret counts.
+async fn may_be_deleted(region: Region<'_>, id: &Id) -> Result<bool> {
+    if region.grants("read").await? || region.grants("access").await? {
+        let history = versions(region, id).await?;
+        Ok(history.versions.last().is_some_and(|last| last.state() == State::Deleted))
+    } else {
+        Ok(region.get_as_writer(id).await.is_err_and(|failure| failure.is(id.kind.not_found())))
+    }
 }
 
 pub(super) async fn update_and_purge(

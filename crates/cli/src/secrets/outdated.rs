@@ -51,7 +51,6 @@ pub(crate) async fn run(args: &SecretOutdatedArgs, cx: &Context) -> Result {
     let exported = (!args.paths.is_empty()).then(|| read_exported(&args.paths, cx)).transpose()?;
 
     let mut session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
-    session.warn_of_empty_options();
     let id = session.id(Kind::Secret, &name);
     let Copies { copies, mut tally, .. } = holders::copies(&mut session, &id).await?;
     let (search, regions_agree) = search_for(&id, &copies, args, cx)?;

@@ -45,15 +45,6 @@ fn a_dry_run_stores_nothing_wherever_its_option_stands() {
 }
 
 #[test]
-fn every_change_warns_of_an_empty_option() {
-    let home = two_regions();
-    for line in ["label secrets a b=c", "pod create a --image=b", "machine delete a", "cluster drain 1"] {
-        let ran = home.run(&format!("{line} --context="));
-        assert_eq!(ran.err.matches("--context is empty").count(), 1, "{ran:?}");
-    }
-}
-
-#[test]
 fn a_failed_key_rotation_names_the_regions_that_it_skips() {
     two_regions()
         .run("cluster rotate-key --all-regions")

@@ -180,36 +180,28 @@ fn an_update_skips_a_region_whose_secret_cannot_be_read() {
 }
 
 #[test]
-fn a_manifest_from_another_region_is_copied_with_a_warning_but_not_deleted() {
+fn an_export_acts_in_another_region_only_with_r() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
     let home = client_of(&fake).var("PI_TOKEN", "insecure:acme");
     home.pi(&["config", "set-context", "here", "--region=us-central1"]);
     home.pi(&["config", "use-context", "here"]);
     create(&home, "x", &["--all-regions"]);
     home.file("x.yaml", &home.pi(&["get", "secret", "x", "--reveal", "-o=yaml", "-r=eu-west1"]).out, 0o600);
-    let message =
-        "exported from region eu-west1, but this command would delete in us-central1. Choose where to delete";
-    home.pi(&["delete", "-f", "x.yaml"])
-        .fails(Exit::Usage, &format!("{message} the object: add -r eu-west1 or -r us-central1"));
+    let refusal = "the input was exported from eu-west1, but this command would act in us-central1. Nothing \
+                   was changed. To act only in eu-west1, add -r eu-west1. To use the export in other regions, \
+                   list them: -r us-central1";
+    for verb in ["create", "apply", "replace", "replace --force", "delete", "secret import"] {
+        home.run(&format!("{verb} -f x.yaml")).fails(Exit::Usage, refusal);
+        home.run(&format!("{verb} -f x.yaml --all-regions"))
+            .fails(Exit::Usage, "replace --all-regions with -r eu-west1");
+    }
 
-    let warning = "Warning: x.yaml: document 1: this command copies a manifest from region eu-west1 to \
-                   us-central1. To apply the manifest in its original region, add -r eu-west1. To hide \
-                   this warning, add -r us-central1\n";
-    assert!(home.pi(&["apply", "-f", "x.yaml"]).prints("secret/x unchanged\n").err.starts_with(warning));
-    assert_eq!(home.pi(&["apply", "-f", "x.yaml", "-r=us-central1"]).prints("secret/x unchanged\n").err, "");
-    home.pi(&["delete", "-f", "x.yaml", "-r=us-central1"]).prints("secret \"x\" deleted\n");
-    assert!(home.pi(&["create", "-f", "x.yaml"]).prints("secret/x created\n").err.starts_with(warning));
+    home.run("delete -f x.yaml -r us-central1").prints("secret \"x\" deleted\n");
+    assert_eq!(home.run("apply -f x.yaml -r us-central1").prints("secret/x created\n").err, "");
 
-    let twice = home.pi(&["apply", "-f", "x.yaml,x.yaml"]);
-    assert!(twice.err.starts_with(&warning.replace("document 1", "document 1 (and 1 more)")));
-
-    home.pi(&["delete", "-f", "x.yaml", "-r=eu-west1"]).prints("secret \"x\" deleted\n");
-    home.pi(&["get", "secrets", "-o=name"]).prints("secret/x\n");
-    home.pi(&["config", "set-context", "here", "--region=eu-west1,us-central1"]);
-    home.pi(&["delete", "-f", "x.yaml"])
-        .fails(Exit::Usage, "this command would delete in eu-west1,us-central1. Choose where to delete");
-    let both = home.pi(&["apply", "-f", "x.yaml"]);
-    both.exits(Exit::Success).reports(" to eu-west1,us-central1. To apply");
+    home.run("config set-context here --region=eu-west1,us-central1");
+    home.run("delete -f x.yaml").fails(Exit::Usage, "list them: -r eu-west1,us-central1");
+    home.var("PI_REGION", "us-central1").run("delete -f x.yaml").prints("secret \"x\" deleted\n");
 }
 
 #[test]

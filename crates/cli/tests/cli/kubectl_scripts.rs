@@ -5,7 +5,8 @@ use std::io::{BufRead, BufReader};
 use pi_test_support::Exit;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use crate::home::{Home, create, two_regions};
+use crate::fake::Fake;
+use crate::home::{Home, client_of, create, two_regions};
 
 /// No server is configured, so each refusal precedes the first request.
 #[test]
@@ -145,13 +146,13 @@ fn a_wait_blames_the_region_only_if_it_answered_no_read_of_the_round() {
 
 #[test]
 fn a_manifests_region_is_quoted_in_advice() {
-    let home = two_regions().var("PI_REGION", "");
+    let home = client_of(&Fake::start(&["us-central1"], &[])).var("PI_TOKEN", "insecure:acme");
     home.run("config set-context c --region=us-central1");
     home.run("config use-context c");
     let manifest = "{apiVersion: v1, kind: Secret, metadata: {name: db, region: 'x; echo hi'}}";
 
     for line in ["delete -f -", "wait -f - --for=delete"] {
-        home.run_stdin(line, manifest).reports("add -r 'x; echo hi' or -r us-central1");
+        home.run_stdin(line, manifest).reports("add -r 'x; echo hi'");
     }
 }
 
@@ -161,18 +162,6 @@ fn the_shell_completes_conditions_and_types() {
     home.run("-- pi wait --for condition=I").prints("condition=ImagesPulled\n");
     home.run("-- pi get ev").prints("events\n");
     home.run("-- pi run a --image-pull-policy A").prints("Always\n");
-}
-
-#[test]
-fn overrides_that_drop_the_pull_policy_get_a_warning() {
-    let warns = |spec: &str| {
-        let line = "run a --image=a --image-pull-policy=Always --dry-run=client";
-        let ran = Home::new().run_stdin(&format!(r#"{line} --overrides={{"spec":{spec}}}"#), "");
-        ran.succeeded();
-        ran.err.contains("--image-pull-policy has no effect")
-    };
-    assert!(warns(r#"{"containers":[{"name":"a","image":"a"}]}"#));
-    assert!(!warns(r#"{"imagePullSecrets":[{"name":"a"}]}"#));
 }
 
 #[test]

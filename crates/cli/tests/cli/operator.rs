@@ -75,15 +75,16 @@ impl Admin for Fake {
 }
 
 #[test]
-fn history_off_shows_the_count_and_does_not_ask_a_script() {
+fn history_off_shows_the_count_and_needs_yes_in_a_script() {
     let home = home_of(&Fake::start(&["us-central1", "older"], &[]));
     let history = |args: &[&str]| home.pi(&[&["cluster", "history"], args].concat());
 
     history(&["off", "--dry-run"])
         .prints(&format!("history would be turned off, which erases {COUNTED} (dry run)\n"));
+    history(&["off"]).exits(Exit::Usage).reports("To confirm, add --yes");
     history(&[]).prints("history is on\n");
 
-    let off = history(&["off"]);
+    let off = history(&["off", "--yes"]);
     off.prints("history is off\n");
     assert_eq!(
         off.err,
@@ -93,7 +94,7 @@ fn history_off_shows_the_count_and_does_not_ask_a_script() {
     history(&["on", "--dry-run"]).prints("history would be turned on (dry run)\n");
     history(&["off", "--dry-run"]).prints("history is already off (dry run)\n");
 
-    let older = history(&["off", "-r", "older"]);
+    let older = history(&["off", "--yes", "-r", "older"]);
     assert!(older.prints("history is off\n").err.contains("did not count them"), "{older:?}");
 }
 

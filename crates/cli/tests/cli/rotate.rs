@@ -56,7 +56,7 @@ fn a_rotation_reaches_every_holder_and_prints_the_changes_the_rest_and_the_undo(
     );
     store(&home, "mirror -n shop", &["m.test=bob:old-pw"]);
 
-    let ran = rotate_but_leave_some(&home, &format!("{ROTATE} --user="));
+    let ran = rotate_but_leave_some(&home, &format!("{ROTATE} --cluster-name=c"));
     let expected = [
         "eu-west1: shop: secret/pull updated for https://R.test:443/v1/, r.test/team",
         "us-central1: default: secret/regcred updated for r.test",
@@ -64,9 +64,11 @@ fn a_rotation_reaches_every_holder_and_prints_the_changes_the_rest_and_the_undo(
         "us-central1 shop mirror m.test old password",
     ];
     assert_eq!(rows(&ran), expected);
-    ran.reports("\n  pi --user= secret rollback pull -n shop -r eu-west1 --to-revision 2\n");
-    ran.reports("\n  pi --user= secret rollback regcred -n default -r us-central1 --to-revision 1\n");
-    ran.reports("--field-selector type!=helm.sh/release.v1 | pi --user= secret outdated regcred");
+    ran.reports("\n  pi --cluster-name=c secret rollback pull -n shop -r eu-west1 --to-revision 2\n");
+    ran.reports(
+        "\n  pi --cluster-name=c secret rollback regcred -n default -r us-central1 --to-revision 1\n",
+    );
+    ran.reports("--field-selector type!=helm.sh/release.v1 | pi --cluster-name=c secret outdated regcred");
 
     assert_eq!(logins(&home, "regcred"), [NEW, "q.test=carol:her-pw"]);
     let pull = logins(&home, "pull -n shop -r eu-west1");

@@ -108,15 +108,10 @@ fn a_purge_makes_no_slip_final() {
     home.run_stdin(&format!("{update} --purge"), typo).fails(Exit::Usage, "would erase the login for r.io");
     home.run_stdin(&format!("secret update db {LOGIN} --purge"), "$PW")
         .fails(Exit::Usage, "unexpanded variable");
-    for line in ["delete db --purge --namespace=", "update db --purge --context="] {
-        home.run(&format!("secret {line}")).fails(Exit::Usage, "is empty, so --purge would erase");
-    }
     home.run("secret delete db --purge --region=").fails(Exit::Usage, "no region specified");
     assert!(home.run("secret get db --reveal").out.contains("good"));
 
     assert!(home.run_stdin(update, typo).err.contains(UNDO));
-    let deleted = home.run("secret delete db --namespace=");
-    assert!(deleted.prints("secret \"db\" deleted\n").err.contains("namespace default"), "{deleted:?}");
 }
 
 #[test]
@@ -131,8 +126,6 @@ fn a_region_is_not_taken_for_a_name_unless_a_secret_has_it() {
 #[test]
 fn slips_in_manifests_are_explained() {
     let home = home();
-    let twice = home.run_stdin("apply -f -", &format!("{}---\n{}", manifest("a"), manifest("b")));
-    twice.reports("document 1 and standard input: document 2 both define");
     assert_eq!(home.run_stdin("apply -f -", &manifest("c")).err, "");
 
     let moved = manifest("c").replace("r.io", "t.io").replace("name: db", "name: db, labels: {a: b}");

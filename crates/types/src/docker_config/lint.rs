@@ -52,7 +52,7 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
 
     // An entry without a credential is an error only if no other entry has one.
     let has_credential = entries.iter().any(|entry| entry.login().is_some());
-    let mut warnings = Vec::from_iter(document.has_misplaced_date.then(|| date_warning(FIELD)));
+    let mut warnings = Vec::from_iter(document.has_misplaced_date.then(|| ignored_date(FIELD).to_string()));
     for entry in &entries {
         if entry.login().is_none() {
             let token = if entry.has_token() { " (kubelets ignore registrytoken)" } else { "" };
@@ -75,7 +75,7 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
             continue;
         }
         warnings.extend(credential_warnings(entry));
-        warnings.extend(entry.has_malformed_date.then(|| date_warning(&entry.path)));
+        warnings.extend(entry.has_malformed_date.then(|| ignored_date(&entry.path).to_string()));
 
         let note = if read::is_safe_to_show(&entry.key) { "" } else { HIDDEN_ADDRESS };
         warnings.extend(key_warning(entry).map(|warning| warning + note));
@@ -85,13 +85,23 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
     Ok((warnings, Summary::from_entries(&entries)))
 }
 
+/// The dates that [`check`] warns of, because they are malformed or stand beside `auths`.
+pub fn ignored_dates(bytes: &[u8]) -> Vec<Invalid> {
+    let Ok(document) = read::read(bytes) else { return Vec::new() };
+    let malformed = document.entries.iter().flatten().filter(|entry| entry.has_malformed_date);
+    let paths =
+        malformed.map(|entry| entry.path.as_str()).chain(document.has_misplaced_date.then_some(FIELD));
+    paths.map(ignored_date).collect()
+}
+
 /// It does not quote the value, which may be a misplaced password.
-fn date_warning(path: &str) -> String {
-    format!(
-        "{path}: Pi ignores this {:?}, so no list or alert warns of it. In the login's entry, write a time in \
-         UTC in exactly this form: \"2030-03-01T00:00:00Z\"",
+fn ignored_date(path: &str) -> Invalid {
+    let reason = format!(
+        "Pi ignores this {:?}, so no list or alert warns of it. In the login's entry, write a time in UTC in \
+         exactly this form: \"2030-03-01T00:00:00Z\"",
         date_member::MEMBER
-    )
+    );
+    Invalid::new(path, reason)
 }
 
 fn credential_warnings(entry: &RawEntry) -> Vec<String> {

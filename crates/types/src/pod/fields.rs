@@ -111,19 +111,23 @@ const NAMED_MAX: usize = 10;
 
 /// The unknown fields of a manifest.
 #[derive(Default)]
-struct Unknown {
-    warnings: Vec<String>,
+pub(super) struct Unknown {
+    pub(super) warnings: Vec<String>,
+    /// The warnings about fields that resemble a known one.
+    pub(super) mistakes: Vec<String>,
     count: usize,
 }
 
 /// Warnings for the first unknown fields, which name the field that was probably meant.
-pub(super) fn warnings(manifest: &Map<String, Value>) -> Vec<String> {
-    let Unknown { mut warnings, count } = unknown_fields(manifest);
+pub(super) fn examine(manifest: &Map<String, Value>) -> Unknown {
+    let mut unknown = unknown_fields(manifest);
+    let count = unknown.count;
     if count > NAMED_MAX {
-        warnings
-            .push(format!("the manifest has {count} unknown fields; only the first {NAMED_MAX} are named"));
+        let summary =
+            format!("the manifest has {count} unknown fields; only the first {NAMED_MAX} are named");
+        unknown.warnings.push(summary);
     }
-    warnings
+    unknown
 }
 
 fn unknown_fields(manifest: &Map<String, Value>) -> Unknown {
@@ -152,11 +156,15 @@ fn check(object: &Map<String, Value>, path: &str, known: &[&str], unknown: &mut 
             continue;
         }
         let advice = match (likely(key, known), place_of(key)) {
-            (Some(meant), _) => format!("did you mean {meant}?"),
-            (None, Some((place, field))) => format!("{field} belongs in {place}"),
-            (None, None) => "it is ignored".to_owned(),
+            (Some(meant), _) => Some(format!("did you mean {meant}?")),
+            (None, Some((place, field))) => Some(format!("{field} belongs in {place}")),
+            (None, None) => None,
         };
-        unknown.warnings.push(format!("unknown field {:?}: {advice}", join(path, &shown(key))));
+
+        let field = join(path, &shown(key));
+        let warning = format!("unknown field {field:?}: {}", advice.as_deref().unwrap_or("it is ignored"));
+        unknown.mistakes.extend(advice.map(|_| warning.clone()));
+        unknown.warnings.push(warning);
     }
 }
 

@@ -41,8 +41,11 @@ pub(super) fn manifest(json: &[u8]) -> Result<Manifest, Vec<Invalid>> {
     let Compact(mut value) =
         serde_json::from_slice(json).map_err(|error| refuse(format!("is not valid JSON: {error}")))?;
     let object = value.as_object_mut().ok_or_else(|| refuse("must be a JSON object".to_owned()))?;
-    let mut warnings = fields::warnings(object);
-    remove_server_fields(object, &mut warnings);
+    let fields::Unknown { mut warnings, mut mistakes, .. } = fields::examine(object);
+    if let Some(warning) = remove_server_fields(object) {
+        warnings.push(warning.to_owned());
+        mistakes.push(warning.to_owned());
+    }
     fill_missing_values(&mut value);
 
     let errors = RefCell::new(Vec::new());
@@ -83,6 +86,7 @@ pub(super) fn manifest(json: &[u8]) -> Result<Manifest, Vec<Invalid>> {
             containers,
             json,
             warnings,
+            mistakes,
         }),
         _ => Err(errors),
     }
@@ -107,24 +111,23 @@ fn check_size(bytes: usize) -> Result<(), String> {
     Err(format!("Too long: must have at most {POD_MANIFEST_BYTES_MAX} bytes of JSON, has {bytes}"))
 }
 
-fn remove_server_fields(object: &mut Map<String, Value>, warnings: &mut Vec<String>) {
-    // In an exported pod a server chose the machine, so the user needs no warning about it.
-    let is_exported = object.shift_remove("status").is_some();
+/// Returns a warning if the user has chosen the pod's machine.
+fn remove_server_fields(object: &mut Map<String, Value>) -> Option<&'static str> {
+    // In an exported pod a server chose the machine, so the user needs no warning about it. A dry
+    // run prints an empty status.
+    let status = object.shift_remove("status");
+    let is_exported = status.as_ref().and_then(Value::as_object).is_some_and(|status| !status.is_empty());
     if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
         for key in SERVER_METADATA {
             metadata.shift_remove(key);
         }
     }
-    if let Some(Value::Object(spec)) = object.get_mut("spec")
-        && spec.shift_remove("nodeName").is_some_and(|node| !node.is_null() && node != "")
-        && !is_exported
-    {
-        warnings.push(
-            "spec.nodeName is ignored because the scheduler chooses the pod's machine. To run the pod on \
-             specific machines, use nodeSelector"
-                .to_owned(),
-        );
-    }
+
+    let node = object.get_mut("spec")?.as_object_mut()?.shift_remove("nodeName")?;
+    (!node.is_null() && node != "" && !is_exported).then_some(
+        "spec.nodeName is ignored because the scheduler chooses the pod's machine. To run the pod on specific \
+         machines, use nodeSelector",
+    )
 }
 
 /// Kubernetes reads a key without a value as an empty string. The manifest is stored that way.

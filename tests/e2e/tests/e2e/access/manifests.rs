@@ -134,7 +134,18 @@ async fn a_manifest_is_compared_applied_exported_and_deleted() {
         &["zeta:ci deleted", "quota/zeta kept"],
     );
     assert_ne!(site.log_in(US, AUDIENCE, "1").await, "ci");
-    site.with("apply --all-regions", &exported, Exit::Success).await;
+    site.with(&format!("apply -r {EU},{US}"), &exported, Exit::Success).await;
+    assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
+
+    // Only `-r` chooses the regions of an export.
+    let from_eu = site.stdout(&format!("get credential ci -o yaml -r {EU}")).await;
+    for line in ["delete", "delete --all-regions", "apply", "apply --all-regions", "create"] {
+        assert_has(
+            &site.with(line, &from_eu, Exit::Usage).await,
+            &["such an export needs -r", "-r eu-west1"],
+        );
+    }
+    assert_has(&site.with("apply", &exported, Exit::Usage).await, &["Export one region at a time"]);
     assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
 
     // The exported credential file is a complete configuration.

@@ -52,7 +52,7 @@ const CHANGES: &[(&str, &str)] = &[
     ("cluster transfer-leader", ""),
     ("cluster drain", "3"),
     ("cluster upgrade finalize", ""),
-    ("cluster history", "off"),
+    ("cluster history", "off --yes"),
 ];
 
 /// The commands that need machines or two regions. `over_ssh.rs` and the tests of `pi-cli` try

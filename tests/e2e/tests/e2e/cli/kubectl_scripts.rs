@@ -86,7 +86,10 @@ async fn a_namespace_needs_no_creation_and_is_not_deleted() {
 async fn an_outdated_export_replaces_no_password() {
     with_cluster(|shell| {
         ok(shell, &format!("pi secret create db {LOGIN}=first --all-regions"));
-        ok(shell, "pi get secret db --reveal -o yaml >db.yaml && pi replace -f db.yaml --all-regions");
+        ok(
+            shell,
+            "pi get secret db --reveal -o yaml >db.yaml && pi replace -f db.yaml -r eu-west1,us-central1",
+        );
         ok(shell, &format!("pi secret update db {LOGIN}=second --all-regions"));
 
         reports(shell, "pi replace -f db.yaml", Exit::Error, "has been modified");
@@ -96,7 +99,7 @@ async fn an_outdated_export_replaces_no_password() {
             Exit::Error,
             "has been modified",
         );
-        reports(shell, "pi replace -f db.yaml --all-regions", Exit::Error, "has been modified");
+        reports(shell, "pi replace -f db.yaml -r eu-west1,us-central1", Exit::Error, "has been modified");
         reports(
             shell,
             "pi get secret db -o yaml | pi replace --force -f -",

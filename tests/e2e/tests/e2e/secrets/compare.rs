@@ -81,6 +81,28 @@ async fn equal_logins_have_equal_letters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollback_names_the_regions_in_which_the_secret_is_still_deleted() {
+    let (cluster, pi) = start("still-deleted").await;
+    let key = cluster.dir().join("writer.yaml").display().to_string();
+    pi.line(&format!("credential create writer --tenant=acme --role=write --output={key}"), Exit::Success)
+        .await;
+    pi.line(&format!("config set-credentials writer --from-file={key}"), Exit::Success).await;
+
+    for user in ["tenant", "writer"] {
+        pi.line("secret delete db --all-regions", Exit::Success).await;
+        let rollback = format!("--user={user} secret rollback db");
+        let in_eu = format!("{rollback} -n default -r {EU}");
+        let printed = pi.line(&rollback, Exit::Success).await;
+        assert!(printed.contains(&format!("left out {EU}")) && printed.contains(&in_eu), "{printed}");
+        assert!(pi.line(&in_eu, Exit::Success).await.contains("restored"));
+    }
+
+    pi.line(&format!("secret create only-us {LOGIN}=hidden-0"), Exit::Success).await;
+    pi.line("secret delete only-us", Exit::Success).await;
+    assert!(!pi.line("secret rollback only-us", Exit::Success).await.contains("left out"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_names_the_regions_that_its_context_leaves_out() {
     let (mut cluster, pi) = start("left-out").await;
     let update = format!("secret update db {LOGIN}=hidden-2");

@@ -10,6 +10,8 @@ const POD: &str = "--node-selector=pool=none --image=127.0.0.1:1/app";
 const DELETE_SECRETS: &str = "pi delete secrets --all --all-regions";
 /// Prints the input as if its documents of [`EU`] had been exported from a third region.
 const WITHOUT_EU: &str = "sed 's/region: eu-west1/region: far away/' export.yaml";
+/// Lists both regions. Unlike `--all-regions`, that asks for copies.
+const IN_BOTH: &str = "-r us-central1,eu-west1";
 
 #[track_caller]
 fn ok(shell: &Shell, line: &str) -> String {
@@ -77,7 +79,7 @@ async fn a_region_without_a_document_gets_none_of_several_passwords() {
         ok(shell, DELETE_SECRETS);
 
         for command in ["create", "apply", "replace", "replace --force", "secret import"] {
-            let ran = shell.execute(&format!("{WITHOUT_EU} | pi {command} -f other.yaml -f - --all-regions"));
+            let ran = shell.execute(&format!("{WITHOUT_EU} | pi {command} -f other.yaml -f - {IN_BOTH}"));
             assert_eq!((ran.code, ran.out.as_str()), (Exit::Error, ""), "{ran:#?}");
             assert_has(&ran.err, &["but not for eu-west1", "payloads differ", "Nothing was changed"]);
             assert_has(&ran.err, &["`pi get secret db --reveal -o yaml -n default -r "]);
@@ -87,8 +89,10 @@ async fn a_region_without_a_document_gets_none_of_several_passwords() {
 
         // A document without a region is every region's own.
         ok(shell, &format!("pi secret create db {LOGIN}=for-all --dry-run -o yaml >all.yaml"));
-        ok(shell, &format!("{WITHOUT_EU} | pi apply -f all.yaml -f - --all-regions"));
-        assert_eq!(passwords(shell), ["for-us", "for-all"]);
+        let apply = format!("{WITHOUT_EU} | pi apply -f all.yaml -f -");
+        shell.execute(&format!("{apply} {IN_BOTH}")).fails(Exit::Error, "both define");
+        ok(shell, &format!("{apply} -r {EU}"));
+        assert!(ok(shell, &format!("pi get secret db --reveal -r {EU}")).contains("for-all"));
     })
     .await;
 }
@@ -99,13 +103,60 @@ async fn equal_documents_and_the_export_of_one_region_are_copied() {
         export_secret(shell, ["same", "same"]);
         for command in ["create", "apply", "replace --force", "secret import"] {
             ok(shell, DELETE_SECRETS);
-            assert_quiet(&shell.execute(&format!("{WITHOUT_EU} | pi {command} -f - --all-regions")), 2);
+            assert_quiet(&shell.execute(&format!("{WITHOUT_EU} | pi {command} -f - {IN_BOTH}")), 2);
             assert_eq!(passwords(shell), ["same", "same"], "{command}");
         }
 
         ok(shell, &format!("pi secret update db {LOGIN}=newer -r {US}"));
         ok(shell, &format!("pi get secret db --reveal -o yaml -r {US} | pi replace -f - -r {EU}"));
         assert_eq!(passwords(shell), ["newer", "newer"]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_filtered_export_acts_only_where_the_filter_found_an_object() {
+    with_cluster(|shell| {
+        let names = || ok(shell, "pi get secrets --all-regions -o name");
+        let filtered = |command: &str| {
+            shell
+                .execute(&format!("pi get secrets -l old --all-regions --reveal -o yaml | pi {command} -f -"))
+        };
+        export_secret(shell, ["for-us", "for-eu"]);
+        ok(shell, &format!("pi label secret db old=yes -r {US}"));
+
+        // An export of one region may be meant as a copy.
+        for command in ["delete", "apply", "replace --force"] {
+            filtered(&format!("{command} --all-regions")).fails(Exit::Usage, "would act in eu-west1");
+        }
+
+        ok(shell, &format!("pi secret create only-eu {LOGIN}=pw -l old=yes -r {EU}"));
+        let before = names();
+        assert_quiet(&filtered("apply --all-regions"), 2);
+        filtered("apply").prints("secret/db unchanged\n").reports("skipped secret \"only-eu\"");
+        assert_eq!((names(), passwords(shell)), (before, ["for-us", "for-eu"].map(String::from)));
+
+        assert_quiet(&filtered("delete --all-regions"), 2);
+        assert_eq!(names(), "eu-west1: secret/db\n");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_pod_with_a_misspelt_field_stops_all_documents_unless_it_is_stored() {
+    with_cluster(|shell| {
+        ok(shell, &format!("pi secret create db {LOGIN}=pw --dry-run -o yaml >db.yaml"));
+        ok(shell, &format!("pi run web {POD}:v1 --dry-run=client -o yaml >web.yaml"));
+        let apply = |field: &str| {
+            shell.execute(&format!("sed 's/^spec:/&\\n  {field}/' web.yaml | pi apply -f db.yaml -f -"))
+        };
+
+        apply("imagePullSecret: []").fails(Exit::Error, "did you mean imagePullSecrets?");
+        apply("nodeName: m1").fails(Exit::Error, "use nodeSelector");
+        assert_eq!(ok(shell, "pi get secrets -o name; pi get pods -o name"), "");
+
+        ok(shell, "pi create -f web.yaml");
+        apply("nodeName: m1").prints("secret/db created\npod/web unchanged\n").reports("use nodeSelector");
     })
     .await;
 }
@@ -125,7 +176,7 @@ async fn each_region_takes_only_its_own_pod() {
         assert_quiet(&shell.execute("pi replace --force -f export.yaml"), 2);
         assert_eq!(images(), ["127.0.0.1:1/app:us", "127.0.0.1:1/app:eu"]);
 
-        let ran = shell.execute(&format!("{WITHOUT_EU} | pi replace --force -f - --all-regions"));
+        let ran = shell.execute(&format!("{WITHOUT_EU} | pi replace --force -f - {IN_BOTH}"));
         ran.exits(Exit::Error);
         assert!(ran.out.is_empty() && ran.err.contains("specs differ"), "{ran:#?}");
 

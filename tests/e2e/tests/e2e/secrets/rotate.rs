@@ -62,7 +62,7 @@ async fn after_a_failed_region_a_second_run_finishes_and_the_printed_commands_un
         assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
     }
 
-    pi.line(&format!("cluster history off -r {EU}"), Exit::Success).await;
+    pi.line(&format!("cluster history off --yes -r {EU}"), Exit::Success).await;
     let third = pi.line(&format!("{ROTATE} --request-timeout=2m"), Exit::Success).await;
     assert!(third.contains(&format!("{EU}: the region keeps no history")), "{third}");
     undo(&pi, &third).await;

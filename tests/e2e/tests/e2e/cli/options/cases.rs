@@ -79,7 +79,7 @@ pub const LINES: &[&str] = &[
     "cluster rotate-key",
     "cluster set-quota acme --secrets=9",
     "cluster history",
-    "cluster history off",
+    "cluster history off --yes",
     "config set-credentials new --token=t",
     "config set-credentials new --exec-command=login",
     "config set-cluster tls --cluster-name=new",

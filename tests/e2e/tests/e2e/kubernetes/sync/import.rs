@@ -23,7 +23,7 @@ async fn an_import_overwrites_nothing_and_names_what_it_skips() {
 
     let ran = import(&[secret("a", "first")], &["--dry-run"], Exit::Success).await;
     assert_eq!(ran.out, "prod: secret/a created (server dry run)\n");
-    let ran = import(&[secret("a", "first"), secret("a", "second")], &[], Exit::Success).await;
+    let ran = import(&[secret("a", "first"), secret("a", "first")], &[], Exit::Success).await;
     assert!(ran.out == "prod: secret/a created\n" && ran.err.contains("it appears twice"), "{ran:?}");
 
     let (mut opaque, mut copy, mut own_copy) = (secret("b", "x"), secret("c", "x"), secret("d", "x"));

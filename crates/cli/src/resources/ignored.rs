@@ -1,0 +1,50 @@
+//! Refuses a manifest with a field that Pi would ignore although the user relies on it, such as a
+//! pod's `imagePullSecret` or a malformed expiry date.
+
+use pi_client::secrets::UpdateRequest;
+
+use super::pod;
+use super::route::Routed;
+use crate::failure::{Failure, Result};
+use crate::manifest::{Content, Document};
+use crate::object::Id;
+use crate::session::{Region, Session};
+
+/// Fails with a line for each such field of the documents.
+pub(super) fn refuse<'a>(documents: impl IntoIterator<Item = &'a Document>) -> Result {
+    let lines = Vec::from_iter(documents.into_iter().flat_map(described));
+    if lines.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::local(format!("{}\nNothing was changed. Correct or remove the field", lines.join("\n"))))
+}
+
+/// Like [`refuse`], but only warns of a document that all its regions have already stored.
+pub(super) async fn refuse_unless_stored(objects: &[Routed<Document>], session: &Session) -> Result {
+    for Routed { id, document, regions } in objects.iter().filter(|it| !it.document.ignored.is_empty()) {
+        for name in regions {
+            if !is_stored(session.region(name), id, document).await.unwrap_or(false) {
+                return refuse([document]);
+            }
+        }
+        described(document).for_each(|warning| session.cx.warn(&warning));
+    }
+    Ok(())
+}
+
+fn described(document: &Document) -> impl Iterator<Item = String> {
+    document.ignored.iter().map(|field| format!("{}: {field}", document.header.place))
+}
+
+async fn is_stored(region: Region<'_>, id: &Id, document: &Document) -> Result<bool> {
+    match &document.content {
+        Content::Pod(manifest) => Ok(pod::has_manifest(&region.get_pod(id, false).await?, manifest)),
+        Content::Secret(secret) => {
+            let payload = Some(secret.payload.expose().to_vec());
+            Ok(!region
+                .validate_update(id, UpdateRequest { payload, ..UpdateRequest::default() })
+                .await?
+                .changed)
+        }
+    }
+}
