@@ -6,7 +6,8 @@ use std::process::Command;
 use pi_dev::bin_dir;
 use pi_test_report::RELEASED_BIN_DIR;
 
-/// Something that a release cannot do. The tests assert that it refuses cleanly.
+/// An intended difference between earlier releases and this checkout. A test asserts the described
+/// behaviour for a build that [has](Build::has) the gap, and today's behaviour for the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
     /// It has no credential plugins, and its nodes do not know the plugins' request.
@@ -19,16 +20,26 @@ pub enum Gap {
     RegistriesInExport,
     /// Its node reports a credential with the role `pull` as corrupt, before it checks the format.
     PullRoleInState,
+    /// Its `pi` makes a change in the default namespace if `--namespace` is empty.
+    EmptyOptionInChange,
 }
 
-/// The gaps of 0.1.0. Later releases have none.
-const GAPS_OF_0_1_0: &[Gap] = &[
-    Gap::Plugins,
-    Gap::ConnectionInCredentialFile,
-    Gap::ImportedConfiguration,
-    Gap::RegistriesInExport,
-    Gap::PullRoleInState,
-];
+/// The major, minor and patch number of a release.
+type Version = [u32; 3];
+
+impl Gap {
+    /// The last release that has the gap.
+    fn last_release(self) -> Version {
+        match self {
+            Gap::Plugins
+            | Gap::ConnectionInCredentialFile
+            | Gap::ImportedConfiguration
+            | Gap::RegistriesInExport
+            | Gap::PullRoleInState => [0, 1, 0],
+            Gap::EmptyOptionInChange => [0, 14, 0],
+        }
+    }
+}
 
 /// A folder of programs that were built from one commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,13 +47,14 @@ pub struct Build {
     /// `released` or `current`, for the test's output.
     pub name: &'static str,
     dir: PathBuf,
-    gaps: &'static [Gap],
+    /// `None` for this checkout.
+    release: Option<Version>,
 }
 
 impl Build {
     /// The programs of this checkout.
     pub fn current() -> Self {
-        Self { name: "current", dir: bin_dir().unwrap().canonicalize().unwrap(), gaps: &[] }
+        Self { name: "current", dir: bin_dir().unwrap().canonicalize().unwrap(), release: None }
     }
 
     /// The programs of the release. Reports a skip if no release is named.
@@ -53,8 +65,7 @@ impl Build {
         }
 
         let dir = named.canonicalize().unwrap();
-        let gaps = if is_0_1_0(&dir) { GAPS_OF_0_1_0 } else { &[] };
-        Some(Self { name: "released", dir, gaps })
+        Some(Self { name: "released", release: Some(version(&dir)), dir })
     }
 
     pub fn dir(&self) -> &Path {
@@ -68,12 +79,19 @@ impl Build {
     }
 
     pub fn has(&self, gap: Gap) -> bool {
-        self.gaps.contains(&gap)
+        self.release.is_some_and(|release| release <= gap.last_release())
     }
 }
 
-/// Release 0.2.0 also prints the version 0.1.0, but it has the command `pi integrate`.
-fn is_0_1_0(dir: &Path) -> bool {
+fn version(dir: &Path) -> Version {
     let pi = |args: &[&str]| Command::new(dir.join("pi")).args(args).output().unwrap();
-    pi(&["--version"]).stdout == b"pi 0.1.0\n" && !pi(&["integrate", "--help"]).status.success()
+    let printed = String::from_utf8(pi(&["--version"]).stdout).unwrap();
+    let numbers = printed.split_whitespace().nth(1).unwrap().split('.');
+    let numbers: Vec<u32> = numbers.map(|number| number.parse().unwrap()).collect();
+
+    match Version::try_from(numbers).unwrap() {
+        // Release 0.2.0 also prints the version 0.1.0, but it has the command `pi integrate`.
+        [0, 1, 0] if pi(&["integrate", "--help"]).status.success() => [0, 2, 0],
+        version => version,
+    }
 }
