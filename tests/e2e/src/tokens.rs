@@ -104,3 +104,15 @@ pub async fn send_once(cluster: &Cluster, token: &str) -> Result<(), tonic::Stat
     request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
     CredentialsClient::new(channel).get_caller(request).await.map(drop)
 }
+
+/// Appends the issuer `ci` of us-central1 to a cluster file. Its key is in a file, so no node calls
+/// it. It serves tests that need credentials with an issuer, but no token.
+pub fn add_issuer_with_key_file(cluster_file: &std::path::Path) {
+    const KEYS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"k",
+        "x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
+    const SECTION: &str = "\n[[regions.us-central1.issuers]]\nname = 'ci'\nkind = 'other'\n\
+                           url = 'https://ci.invalid'\nkeys_file = 'ci.jwks'\n";
+
+    std::fs::write(cluster_file.with_file_name("ci.jwks"), KEYS).unwrap();
+    std::fs::write(cluster_file, std::fs::read_to_string(cluster_file).unwrap() + SECTION).unwrap();
+}

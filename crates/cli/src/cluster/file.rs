@@ -17,12 +17,14 @@
 //! |---|---|
 //! | `form`, `routes`, `credentials` | form regions, check the gateways, create first credentials |
 //! | `apply`, `region` | change a region's members until they match the file |
+//! | `issuers` | refuse to remove an issuer that is in use |
 //! | `order` | choose the next node to restart, for machines and pods |
 //! | `record`, `same_cluster` | remember a formed region, and recognise another cluster's |
 
 pub(super) mod apply;
 mod credentials;
 pub(super) mod form;
+pub(super) mod issuers;
 pub(super) mod order;
 pub(super) mod record;
 pub(super) mod region;

@@ -36,11 +36,11 @@ use pi_cluster_file::{Kubernetes, Region};
 use self::pods::{CLAIMS, Namespace, PODS, Pod, Pods, STATEFUL_SETS};
 use self::revision::Revision;
 use self::rules::{Deployed, Release, Verdict};
-use super::file::ClusterFile;
 use super::file::order::{self, Next, Process, Processes};
 use super::file::region::FileRegion;
+use super::file::{ClusterFile, issuers};
 use super::wait::{RetryDeadline, cause_of};
-use super::workload::pod_name;
+use super::workload::{CONFIG_ANNOTATION, annotation, pod_name};
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -220,7 +220,12 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let release = Release::from_variables(|name| cx.var(name).map(str::to_owned));
     let judge = async || {
         let deployed = read_deployed(file, region, &release, &namespace, cx).await?;
-        rules::judge(file, region, &release, &deployed, Timestamp::now()).map_err(Failure::local)
+        let verdict =
+            rules::judge(file, region, &release, &deployed, Timestamp::now()).map_err(Failure::local)?;
+        if !matches!(verdict, Verdict::StartAgain) {
+            check_issuers(file, region, &deployed, cx).await?;
+        }
+        Ok::<_, Failure>(verdict)
     };
 
     // A refused release leaves a running rollout alone. An accepted one stops it, and is judged
@@ -248,6 +253,21 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
         }
     }
     Ok(())
+}
+
+/// Refuses to remove an issuer that is in use. It asks the region only if the release lacks an
+/// issuer of a deployed node, so that no other release waits for a region that is down.
+async fn check_issuers(file: &ClusterFile<'_>, region: &Region, deployed: &Deployed, cx: &Context) -> Result {
+    // The Jobs' cluster file has no issuers. An earlier chart does not set the variable.
+    let Some(kept) = cx.var("CHART_NODE_CONFIG").and_then(issuers::of_node_config) else { return Ok(()) };
+
+    let templates = deployed.stateful_sets.values().map(|set| &set["spec"]["template"]);
+    let configs =
+        templates.chain(deployed.pods.values()).filter_map(|pod| annotation(pod, CONFIG_ANNOTATION));
+    if configs.filter_map(issuers::of_node_config).all(|present| present.is_subset(&kept)) {
+        return Ok(());
+    }
+    issuers::check(file, region, &kept, cx).await
 }
 
 /// Reads what the rules need, as far as the chart that runs this image permits it.

@@ -9,6 +9,9 @@ use serde_json::Value;
 pub(super) const SEAL_SECRET: &str = "secrets.pi/seal-secret";
 pub(super) const SEAL_STAGES: &str = "secrets.pi/seal-stages";
 
+/// The annotation of a pod that has its server's configuration.
+pub(super) const CONFIG_ANNOTATION: &str = "secrets.pi/config";
+
 pub(super) fn pod_name(id: u64) -> String {
     format!("{}-0", Kubernetes::node_name(id))
 }

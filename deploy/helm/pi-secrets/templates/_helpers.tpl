@@ -185,6 +185,9 @@ spec:
             - {name: CHART_FORMAT_UNTIL, value: {{ toJson $values.generated.formatUntil | quote }}}
             - {name: CHART_HOLD, value: {{ join "," $values.hold | quote }}}
             - {name: CHART_IMAGE, value: {{ $values.image | quote }}}
+            {{- with $values.generated.nodes }}
+            - {name: CHART_NODE_CONFIG, value: {{ keys . | sortAlpha | first | get . | quote }}}
+            {{- end }}
             - {name: CHART_SEAL_SECRET, value: {{ $values.generated.sealSecret | default "" | quote }}}
             - {name: CHART_SEAL_STAGES, value: {{ toJson $values.generated.sealStages | quote }}}
             - {name: CHART_STORAGE, value: {{ include "pi.storage" $root | quote }}}

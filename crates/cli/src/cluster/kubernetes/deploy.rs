@@ -20,9 +20,9 @@ use super::helm::Overrides;
 use super::keys;
 use super::kubectl::NODE_CONFIG;
 use super::objects::{Change, JOB, Objects, STATEFUL_SET};
-use super::release::Release;
+use super::release::{Release, operator_context};
 use super::{GUIDES, program};
-use crate::cluster::file::{ClusterFile, record};
+use crate::cluster::file::{ClusterFile, issuers, record};
 use crate::cluster::generator::{self, Generator, Preview};
 use crate::cluster::options::DeployArgs;
 use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES, annotation, image, pod_name, pod_spec, text};
@@ -170,6 +170,9 @@ impl<'a> Plan<'a> {
             takes_over: args.take_over,
         };
         let checked = release.check(&request, cx).await?;
+        if let (Ok(_), Some(cx)) = (&release.leader, operator_context(file, preview, cx)) {
+            issuers::check(file, region, &issuers::of_region(region), &cx).await?;
+        }
 
         if let (Err(cause), true) = (&release.leader, release.is_formed() && args.hold.is_empty()) {
             cx.warn(&format!("the file was not compared with region {}: {cause}", region.name));

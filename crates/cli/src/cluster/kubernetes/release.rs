@@ -277,21 +277,26 @@ fn cannot_read(file: &ClusterFile<'_>, region: &Region, kubectl: &Kubectl, failu
     ))
 }
 
-/// Asks the region for its members. A new clone of the cluster file's directory has a configuration
-/// of `pi` only in the preview.
+/// The context with which `pi` asks the regions. A new clone of the cluster file's directory has a
+/// configuration of `pi` only in the preview, and a new cluster has none.
+pub(super) fn operator_context(file: &ClusterFile<'_>, preview: &Preview, cx: &Context) -> Option<Context> {
+    let (cx, previewed) = (file.operator_context(cx), preview.dir.join(CONFIG));
+    if ClusterFile::is_configured(&cx) {
+        return Some(cx);
+    }
+    (previewed.exists() && file.keys().ca().certificate.exists()).then(|| cx.with_config(previewed))
+}
+
+/// Asks the region for its members.
 async fn ask_leader(
     file: &ClusterFile<'_>,
     region: &Region,
     preview: &Preview,
     cx: &Context,
 ) -> Result<Result<Observed, String>> {
-    let (mut cx, previewed) = (file.operator_context(cx), preview.dir.join(CONFIG));
-    if !ClusterFile::is_configured(&cx) {
-        if !previewed.exists() || !file.keys().ca().certificate.exists() {
-            return Ok(Err(format!("{} does not exist", file.beside(CONFIG).display())));
-        }
-        cx = cx.with_config(previewed);
-    }
+    let Some(cx) = operator_context(file, preview, cx) else {
+        return Ok(Err(format!("{} does not exist", file.beside(CONFIG).display())));
+    };
 
     // A region that is formed may be electing a leader. `ask_briefly` ends this wait.
     let patience = if file.is_formed(region) { file.wait } else { Duration::ZERO };

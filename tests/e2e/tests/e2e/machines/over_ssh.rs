@@ -2,6 +2,7 @@
 
 mod failed_calls;
 mod gateways;
+mod issuers;
 mod large_drill;
 mod other_cluster;
 mod reach;

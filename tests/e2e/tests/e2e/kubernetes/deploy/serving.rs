@@ -2,6 +2,7 @@
 //! plane.
 
 use pi_e2e::helm::US_GATEWAY;
+use pi_e2e::tokens::add_issuer_with_key_file;
 use pi_e2e::{ControlPlane, Releases, Sandbox, US, assert_has, in_sandbox};
 
 use super::operator::Operator;
@@ -50,6 +51,24 @@ async fn a_serving_region_gets_no_conflicting_file_no_hold_and_no_broken_chain()
         operator.refused("deploy", &["clients would refuse user.crt", "intermediate"]).await;
         let complete = operator.ok("cat issuer.crt >>user.crt && deploy --dry-run").await;
         assert_has(&complete, &["secret/pi-gateway-keys would be changed"]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_serving_region_keeps_an_issuer_that_is_in_use() {
+    in_sandbox(async |sandbox| {
+        let (mut region, operator) = serving_region(sandbox).await;
+        add_issuer_with_key_file(&region.path("cluster.toml"));
+        region.ok("pi-region generate cluster.toml").await;
+        region.roll_out(US).await;
+        let create = "pi credential create job --tenant acme --role pull --issuer ci --claim sub=job";
+        region.await_printed(create, " created").await;
+
+        region.write_file(&[(US, &[1, 2, 3])]);
+        let refusal = operator.refused("deploy", &["issuer(s) ci", "acme:job"]).await;
+        operator.follow(&refusal, "pi --config config credential disable").await;
+        operator.ok("deploy --dry-run").await;
     })
     .await;
 }

@@ -2,9 +2,37 @@
 
 use std::fs;
 
-use pi_e2e::{assert_has, in_sandbox};
+use pi_e2e::tokens::add_issuer_with_key_file;
+use pi_e2e::{US, assert_has, in_sandbox};
 
 use super::Site;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_release_removes_an_issuer_that_is_in_use() {
+    in_sandbox(async |sandbox| {
+        let mut site = Site::new(sandbox).await;
+        add_issuer_with_key_file(&site.region.path("cluster.toml"));
+        site.region.ok("pi-region generate cluster.toml").await;
+        site.check("").await.succeeded();
+        site.apply("nodes.yaml", "").await;
+        site.region.roll_out(US).await;
+
+        let create = "pi credential create job --tenant acme --role pull --issuer ci --claim sub=job";
+        site.region.await_printed(create, " created").await;
+        site.generate(&[1, 2, 3], &[], "").await;
+        site.assert_refused("", &["issuer(s) ci", "acme:job", "credential disable PIAK"]).await;
+
+        site.region.ok("pi credential disable acme:job").await;
+        site.check("").await.succeeded();
+
+        // The release may be the repair of a region that is down.
+        site.region.ok("pi credential enable acme:job").await;
+        site.region.stop(US);
+        let unchecked = site.check("").await;
+        unchecked.reports("cannot check whether region us-central1 loses an issuer").succeeded();
+    })
+    .await;
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_earlier_file_starts_no_old_volume() {

@@ -65,9 +65,12 @@ fn remove_github(site: &mut Site, without_github: &str) {
     site.must_run(&Anyone, &log_in(&job));
 
     site.write("cluster.toml", without_github);
+    assert_has(&site.must_fail(&Operator, "pi cluster deploy -f cluster.toml"), &["github", "acme:ci"]);
+    site.must_run(&Anyone, &log_in(&job));
+
+    site.follow(&disable);
     assert!(!site.follow(&deploy).contains(site.issuers[GITHUB].url()));
     site.must_fail(&Anyone, &log_in(&job));
-    site.follow(&disable);
 
     // An outdated file brings the issuer back, but not the job's access.
     site.write("cluster.toml", &outdated);
