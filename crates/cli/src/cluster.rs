@@ -16,6 +16,7 @@
 
 mod backup;
 mod file;
+mod first_operator;
 mod generator;
 mod history;
 mod keys;

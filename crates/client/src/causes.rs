@@ -3,16 +3,22 @@
 use pi_proto::problem::Kind;
 use pi_proto::status::Details;
 use pi_types::phrases::{
-    ANY_ACCESS_KEY, CONTACTS_SETTING, GATEWAY_NAME_SERVERS, INVALID_CREDENTIAL, LEFT_OUT, LOGINS_PATH,
-    REMOVED_DATE,
+    ANY_ACCESS_KEY, CONTACTS_SETTING, DISABLED_CREDENTIAL, GATEWAY_NAME_SERVERS, INVALID_CREDENTIAL,
+    LEFT_OUT, LOGINS_PATH, REMOVED_DATE,
 };
 
-use crate::Unavailable;
 use crate::clock::kind;
+use crate::{Error, Unavailable};
 
 /// Whether the region has no credential with the caller's keys.
 pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
     matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if cause == INVALID_CREDENTIAL)
+}
+
+/// Whether the region has the caller's credential, and has disabled it.
+pub fn is_disabled_credential(error: &Error) -> bool {
+    let kind = error.details().and_then(kind);
+    matches!(kind, Some(Kind::Unauthenticated(cause)) if cause.starts_with(DISABLED_CREDENTIAL))
 }
 
 /// Whether the gateway's contacts (the setting `seeds`) name servers outside the region, which may

@@ -5,6 +5,8 @@
 
 /// From a node: the whole cause if no credential has the caller's keys.
 pub const INVALID_CREDENTIAL: &str = "invalid credential: check the access key and the secret key";
+/// From a node: starts the cause if the caller's credential is disabled.
+pub const DISABLED_CREDENTIAL: &str = "this credential is disabled";
 /// From a node: starts the refusal of a token from the future, before a number of seconds.
 pub const TOKEN_BEGINS_IN: &str = "the token begins in";
 /// From a node: stands for the credential in the audience that a token must have.
@@ -52,6 +54,7 @@ mod tests {
     #[test]
     fn released_phrases_do_not_change() {
         assert_eq!(INVALID_CREDENTIAL, "invalid credential: check the access key and the secret key");
+        assert_eq!(DISABLED_CREDENTIAL, "this credential is disabled");
         assert_eq!(TOKEN_BEGINS_IN, "the token begins in");
         assert_eq!(ANY_ACCESS_KEY, "ACCESS_KEY");
         assert_eq!(JOINED_WITH_STORE, "became a member with store");

@@ -5,7 +5,7 @@
 //! suggests no command, because the caller may be a program. [`Error::cause`] is the exact reason,
 //! for audit, logs and metrics.
 
-use pi_types::phrases::{INVALID_CREDENTIAL, TOKEN_BEGINS_IN};
+use pi_types::phrases::{DISABLED_CREDENTIAL, INVALID_CREDENTIAL, TOKEN_BEGINS_IN};
 
 use super::{Audience, LIFETIME_S_MAX, OWN_TOKEN_BYTES_MAX, SKEW_S_MAX};
 
@@ -43,7 +43,7 @@ pub enum Error {
     #[error("{INVALID_CREDENTIAL}")]
     BadSignature,
     /// The signature is valid, but the credential is disabled.
-    #[error("this credential is disabled: use another one, or ask an operator to enable it")]
+    #[error("{DISABLED_CREDENTIAL}: use another one, or ask an operator to enable it")]
     Disabled,
     /// The signature is valid, but the credential has expired.
     #[error("this credential expired {} ago: ask for a new one", pi_types::duration::span(.ago_s.saturating_mul(1_000)))]

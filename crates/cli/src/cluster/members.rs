@@ -19,6 +19,8 @@ pub(super) const REMOVED: &str = "note: stop the removed node permanently. Its i
 
 /// Bootstraps the region's Raft group with its initial members.
 pub(super) async fn form(region: Region<'_>, members: Vec<admin::Member>) -> Result<Done> {
+    super::first_operator::check(region).await?;
+
     let request = admin::BootstrapRequest { region: region.to_string(), members };
     region.change(Completion::Typed, Client::bootstrap, request).await?;
     Ok(Done::line(format!("region/{region} formed")))

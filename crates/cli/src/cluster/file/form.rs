@@ -18,6 +18,7 @@ use pi_types::TenantId;
 
 use super::routes::{self, Need};
 use super::{ClusterFile, RESTORE, credentials, record};
+use crate::cluster::first_operator;
 use crate::cluster::wait::{POLL_EVERY, RetryDeadline};
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
@@ -164,7 +165,11 @@ async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session) -> Res
     // Set if an attempt's outcome is unknown. "Already bootstrapped" may then be our own success.
     let mut may_have_formed = false;
     loop {
-        let sent = session.region(&region.name).step(Client::bootstrap, request.clone());
+        let sent = async {
+            let new = session.region(&region.name);
+            first_operator::check(new).await?;
+            new.step(Client::bootstrap, request.clone()).await
+        };
         let Err(failure) = wait_for(&session.cx, &servers, sent).await else { break };
         match failure.is(reason::ALREADY_BOOTSTRAPPED) {
             true if may_have_formed => break,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use pi_e2e::{CommandOutput, Exit, Generated, Pi, US};
+use pi_e2e::{CommandOutput, Exit, Generated, Pi, US, assert_has};
 
 use super::{assert_fails, assert_refused, assert_succeeds};
 
@@ -133,4 +133,26 @@ async fn a_disabled_operator_in_config_does_not_stop_a_move_to_new_machines() {
     fs::copy(cluster.path("first"), cluster.path("config")).unwrap();
     cluster.write_file("nodes.1 = '@1'\n[regions.eu-west1]\nnodes.2 = '@3'\nremoved = [1]").unwrap();
     assert_succeeds(&cluster.generate(&[]).await.unwrap(), "if region eu-west1 is formed again");
+}
+
+#[tokio::test]
+async fn no_region_is_formed_by_an_operator_that_another_region_has_disabled() {
+    let (mut cluster, first) = taken_over_by_bob().await;
+    cluster.write_file(TWO_REGIONS).unwrap();
+    cluster.roll_out(&["--new"]).await.unwrap();
+    cluster.operator().ok(&["credential", "disable", "operator", "-r", US]).await;
+
+    for options in [&["-r", "eu-west1"][..], &["-r", "eu-west1", "--again"]] {
+        assert_fails(&form(&first, &cluster, options).await, "which us-central1 has disabled");
+    }
+    let by_hand = "cluster form -r eu-west1 --node=1=127.0.0.1:1,127.0.0.1:2";
+    assert_has(&first.line(by_hand, Exit::Error).await, &["which us-central1 has disabled"]);
+
+    // The steps of the guide.
+    fs::copy(cluster.path("bob.yaml"), cluster.path("keys/root.yaml")).unwrap();
+    fs::remove_file(cluster.path("keys/operator.toml")).unwrap();
+    cluster.wipe(2).unwrap();
+    cluster.roll_out(&["--new"]).await.unwrap();
+    assert_succeeds(&form(&cluster.operator(), &cluster, &["-r", "eu-west1"]).await, "eu-west1 formed");
+    assert_unknown(&first, "eu-west1").await;
 }
