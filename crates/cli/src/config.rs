@@ -1,7 +1,7 @@
 //! Finds, reads and writes the configuration file, and merges it with options and environment.
 //! Its format and the rules for merging are in `pi_client`, because the plugins share them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use pi_auth::AccessKeyId;
@@ -14,6 +14,7 @@ use pi_types::terminal::shell_word;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::hint::Audience;
+use crate::key_output;
 use crate::user_file::UserFile;
 
 pub use pi_client::ConfigFile;
@@ -142,6 +143,9 @@ pub(crate) fn edit<T>(cx: &Context, change: impl FnOnce(&mut ConfigFile, &Path) 
     let before = file.config.clone();
     let outcome = change(&mut file, &path)?;
     check_not_key_file(&path)?;
+    if !secrets_of(&file.config).is_subset(&secrets_of(&before)) {
+        key_output::check_untracked(&locked.target)?;
+    }
     let replacement = locked.prepare(&locked.target, file.to_yaml()?.as_bytes()).map_err(failed)?;
 
     let kept = keys(&file.config);
@@ -158,12 +162,18 @@ pub(crate) fn edit<T>(cx: &Context, change: impl FnOnce(&mut ConfigFile, &Path) 
         ));
     }
 
-    if file.config.users.iter().any(|it| it.user.secret_key.is_some() || it.user.token.is_some()) {
+    if !secrets_of(&file.config).is_empty() {
         git::keep_out(&locked.target);
     }
     replacement.persist().map_err(failed)?;
     cx.changes.record();
     Ok(outcome)
+}
+
+/// The secret keys and tokens of a configuration's users.
+pub(crate) fn secrets_of(config: &Config) -> BTreeSet<&str> {
+    let secrets = config.users.iter().flat_map(|it| [&it.user.secret_key, &it.user.token]);
+    secrets.flatten().map(Hidden::expose).collect()
 }
 
 /// Refuses to replace a credential file, whose grant a configuration cannot hold.

@@ -5,13 +5,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use pi_runtime::files::{read_at_most, read_bounded};
-use pi_types::terminal::{escaped, escaped_lines, shell_word};
+use pi_types::terminal::{escaped, escaped_lines};
 use zeroize::Zeroizing;
 
 use crate::args::{DryRun, GlobalArgs};
@@ -43,8 +42,7 @@ pub(crate) struct Context {
     stdin_is_terminal: bool,
     out_is_terminal: bool,
     err_is_terminal: bool,
-    /// The permissions of standard output, if it is a regular file.
-    out_file_mode: Option<u32>,
+    out_is_file: bool,
 }
 
 struct Streams {
@@ -81,7 +79,7 @@ impl Context {
             stdin_is_terminal: io::stdin().is_terminal(),
             out_is_terminal: io::stdout().is_terminal(),
             err_is_terminal: io::stderr().is_terminal(),
-            out_file_mode: out_file_mode(),
+            out_is_file: out_is_file(),
             ..Context::with(Box::new(io::stdin()), Box::new(io::stdout()), Box::new(io::stderr()))
         }
     }
@@ -150,7 +148,7 @@ impl Context {
 
     /// Whether stdout is a regular file.
     pub(crate) fn prints_to_file(&self) -> bool {
-        self.out_file_mode.is_some()
+        self.out_is_file
     }
 
     /// Prompts on the terminal. Returns true for `y` or `yes`.
@@ -208,21 +206,6 @@ impl Context {
         let Streams { out, out_error, .. } = &mut *self.streams.borrow_mut();
         if out_error.is_none() {
             *out_error = out.write_all(data).and_then(|()| out.flush()).err();
-        }
-    }
-
-    /// Prints a credential or a configuration. Warns if that puts a secret key into a file that
-    /// other users can access.
-    pub(crate) fn print_keys(&self, text: &str) {
-        self.print(text);
-
-        if let Some(mode) = self.out_file_mode.filter(|mode| mode & 0o077 != 0 && text.contains("pisk_")) {
-            let path = std::fs::read_link("/proc/self/fd/1").unwrap_or_else(|_| "FILE".into());
-            self.warn(&format!(
-                "the output file has a secret key, but other users can read or change it (mode {mode:04o}, \
-                 expected 0600). Run `chmod 600 {}`",
-                shell_word(&path.to_string_lossy())
-            ));
         }
     }
 
@@ -301,9 +284,9 @@ impl Context {
     }
 }
 
-fn out_file_mode() -> Option<u32> {
-    let metadata = std::fs::File::from(io::stdout().as_fd().try_clone_to_owned().ok()?).metadata().ok()?;
-    metadata.is_file().then(|| metadata.mode() & 0o7777)
+fn out_is_file() -> bool {
+    let out = io::stdout().as_fd().try_clone_to_owned().map(std::fs::File::from);
+    out.and_then(|file| file.metadata()).is_ok_and(|metadata| metadata.is_file())
 }
 
 /// Reads a whole file of at most `bytes_max` bytes.

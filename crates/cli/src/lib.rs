@@ -44,6 +44,7 @@ mod hint;
 mod input;
 mod integrate;
 mod jsonpath;
+mod key_output;
 pub mod manifest;
 mod object;
 mod output;

@@ -37,6 +37,13 @@ pub fn ignores(path: &Path) -> Option<bool> {
     is_ignored(parent_dir(path), Path::new(path.file_name()?), &[]).ok()
 }
 
+/// Whether Git tracks the file at `path`, which need not exist. False if Git cannot tell.
+pub fn tracks(path: &Path) -> bool {
+    let (Ok(dir), Some(name)) = (parent_dir(path).canonicalize(), path.file_name()) else { return false };
+    let words = ["--literal-pathspecs", "ls-files", "--error-unmatch"];
+    is_in_repository(&dir) && ask(&dir, &words, Path::new(name)).unwrap_or(false)
+}
+
 /// Appends a rule to the `.gitignore` of `dir`, unless that has the same line.
 pub fn add_rule(dir: &Path, rule: &str) -> io::Result<()> {
     let rules = bounded::read(&dir.join(RULES_FILE)).unwrap_or_default();
@@ -63,27 +70,40 @@ fn ignore(path: &Path) -> Result<(), Exposed> {
     let rule = rule_for(name);
 
     // Outside a repository, add the rule only if a `.gitignore` exists: `git init` may follow.
-    if !dir.ancestors().any(|dir| dir.join(".git").exists()) {
+    if !is_in_repository(&dir) {
         return if dir.join(RULES_FILE).exists() { Ok(add_rule(&dir, &rule)?) } else { Ok(()) };
     }
 
-    let ask = |options| is_ignored(&dir, name, options);
-    if ask(&[]).inspect_err(|_| _ = add_rule(&dir, &rule))? {
+    let ignores = |options| is_ignored(&dir, name, options);
+    if ignores(&[]).inspect_err(|_| _ = add_rule(&dir, &rule))? {
         return Ok(());
     }
     // The last rule in the file's own directory wins over all others.
-    if !ask(&["--no-index"])? {
+    if !ignores(&["--no-index"])? {
         append(&dir, &rule)?;
     }
-    if ask(&[])? { Ok(()) } else { Err(Exposed::Tracked(shell_word(&path.to_string_lossy()).to_string())) }
+    if ignores(&[])? {
+        Ok(())
+    } else {
+        Err(Exposed::Tracked(shell_word(&path.to_string_lossy()).to_string()))
+    }
 }
 
-/// Asks Git. A tracked file counts as ignored only with the option `--no-index`.
+fn is_in_repository(dir: &Path) -> bool {
+    dir.ancestors().any(|dir| dir.join(".git").exists())
+}
+
+/// A tracked file counts as ignored only with the option `--no-index`.
 fn is_ignored(dir: &Path, name: &Path, options: &[&str]) -> io::Result<bool> {
+    ask(dir, &[&["check-ignore", "--quiet"], options].concat(), name)
+}
+
+/// Runs a Git command that answers a question about the file `name` with its exit code.
+fn ask(dir: &Path, words: &[&str], name: &Path) -> io::Result<bool> {
     let mut git = Command::new("git");
     // Turn off `core.fsmonitor`: a repository could use it to run any program.
-    git.arg("-C").arg(dir).args(["-c", "core.fsmonitor=", "check-ignore", "--quiet"]);
-    git.args(options).arg(Path::new(".").join(name));
+    git.arg("-C").arg(dir).args(["-c", "core.fsmonitor="]);
+    git.args(words).arg(Path::new(".").join(name));
     // Inside a Git hook, these variables would select the hook's repository instead of `dir`'s.
     git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
 

@@ -18,11 +18,12 @@ use zeroize::Zeroizing;
 use self::keyless::Consent;
 use self::user::SetCredentialsArgs;
 use crate::args::{Format, formats};
-use crate::config::{Config, ConfigFile, edit, load, load_current};
+use crate::config::{Config, ConfigFile, edit, load, load_current, secrets_of};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
 use crate::hint::Audience;
 use crate::input;
+use crate::key_output;
 use crate::output::{self, Table};
 
 /// `pi config …`.
@@ -203,9 +204,16 @@ fn delete_context(config: &mut Config, name: &str, path: &Path, cx: &Context) ->
 
 fn view(file: &ConfigFile, output: Option<Format>, raw: bool, cx: &Context) -> Result {
     let shown = if raw { file.clone() } else { file.redacted() };
-    match output {
-        Some(Format::Json) => cx.print_keys(&Zeroizing::new(output::json(&shown)?)),
-        _ => cx.print_keys(&shown.to_yaml()?),
+    let text = match output {
+        Some(Format::Json) => Zeroizing::new(output::json(&shown)?),
+        _ => shown.to_yaml()?,
+    };
+
+    if raw && !secrets_of(&file.config).is_empty() {
+        key_output::check_output_untracked(cx)?;
+        key_output::print(&text, cx);
+    } else {
+        cx.print(text.as_bytes());
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ use crate::config::{self, ConfigFile};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, OLDER_REGION, Result, Tally};
 use crate::input;
+use crate::key_output;
 use crate::output::labelled;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session, required};
@@ -71,13 +72,14 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
         (None, None) => return Err(Failure::usage("a NAME is required for the credential")),
     };
 
-    if cx.global.namespace.is_some() {
-        cx.warn(
-            "-n is ignored by this command. To limit a tenant's credential to one namespace, create it with \
-             --namespaces NAMESPACE",
-        );
+    if restrictions::ignores_namespace(&new.grant, cx) {
+        return Err(Failure::usage(
+            "-n does not limit a credential, so nothing was created. To limit a tenant's credential to \
+             namespaces, create it with --namespaces NAMESPACE. Otherwise remove -n",
+        ));
     }
 
+    check_destination(&new, args, cx)?;
     if args.offline {
         return offline(&new, args, cx);
     }
@@ -152,13 +154,35 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     tally.outcome()
 }
 
+/// Refuses to put a secret key into a file that Git tracks, before the key is registered.
+fn check_destination(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Result {
+    if new.grant.binding().is_some() {
+        return Ok(());
+    }
+    if args.set_credentials.is_some() {
+        let path = config::path(cx)?;
+        key_output::check_untracked(&path.canonicalize().unwrap_or(path))?;
+    }
+
+    match (&args.output, &args.resume, &args.set_credentials) {
+        (Some(file), ..) => key_output::check_untracked(file),
+        (None, None, None) => key_output::check_output_untracked(cx),
+        _ => Ok(()),
+    }
+}
+
 /// Saves a registered key in the configuration. Prints it if it goes neither there nor to a file.
 fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Result {
     let has_file = args.resume.is_some() || args.output.is_some();
     let handed_out = match &args.set_credentials {
         Some(user) => write_user(user, new, cx),
         None if !has_file => {
-            cx.print_keys(&new.to_yaml()?);
+            let text = new.to_yaml()?;
+            if new.grant.binding().is_some() {
+                cx.print(text.as_bytes())
+            } else {
+                key_output::print(&text, cx)
+            }
             cx.check_output()
         }
         None => Ok(()),

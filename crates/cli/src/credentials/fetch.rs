@@ -25,34 +25,44 @@ pub(super) async fn everywhere(
     session: &mut Session,
     tenant: Option<&TenantId>,
 ) -> Vec<(RegionName, Credential)> {
-    let warning = |regions: &str, failure| {
-        format!("could not ask {regions} for disabled or reduced credentials: {failure}")
+    let cx = &session.cx.clone();
+    let warn = |regions: &str, failure: Failure| {
+        cx.warn(&format!("could not ask {regions} for disabled or reduced credentials: {failure}"));
     };
-    in_all_but(&[], session, tenant, warning).await
+
+    let mut regions = session.targets.regions.clone();
+    regions.extend(other_regions(session, warn).await);
+    regions.sort();
+    in_regions(&regions, session, tenant, warn).await
 }
 
-/// Like [`stored`] for the regions that are not `skipped`. A region that fails only gets a
-/// `warning`, because its outage must not stop the work in the others.
-pub(crate) async fn in_all_but(
-    skipped: &[RegionName],
+/// The regions that the command does not act in. `unanswered` gets a failure to list them.
+pub(crate) async fn other_regions(
     session: &mut Session,
-    tenant: Option<&TenantId>,
-    warning: impl Fn(&str, Failure) -> String,
-) -> Vec<(RegionName, Credential)> {
-    let cx = &session.cx.clone();
-    let warn = |regions: &str, failure| cx.warn(&warning(regions, failure));
+    unanswered: impl Fn(&str, Failure),
+) -> Vec<RegionName> {
     let mut regions = session.all_regions().await.unwrap_or_else(|failure| {
-        warn("the other regions", failure);
-        session.targets.regions.clone()
+        unanswered("the other regions", failure);
+        Vec::new()
     });
-    regions.retain(|region| !skipped.contains(region));
+    regions.retain(|region| !session.targets.regions.contains(region));
+    regions
+}
 
+/// Like [`stored`] for several regions. A region that fails is only passed to `unanswered`, because
+/// its outage must not stop the work in the others.
+pub(crate) async fn in_regions(
+    regions: &[RegionName],
+    session: &Session,
+    tenant: Option<&TenantId>,
+    unanswered: impl Fn(&str, Failure),
+) -> Vec<(RegionName, Credential)> {
     let answers = join_all(regions.iter().map(|name| stored(session.region(name), tenant)));
     let mut records = Vec::new();
-    for (region, answer) in regions.iter().zip(fanout::wait_for(cx, "all regions", answers).await) {
+    for (region, answer) in regions.iter().zip(fanout::wait_for(&session.cx, "all regions", answers).await) {
         match answer {
             Ok(credentials) => records.extend(credentials.into_iter().map(|it| (region.clone(), it))),
-            Err(failure) => warn(region.as_str(), failure),
+            Err(failure) => unanswered(region.as_str(), failure),
         }
     }
     records

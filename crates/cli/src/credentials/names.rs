@@ -68,8 +68,6 @@ pub(crate) struct Resolved {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Unanswered {
     Refuse,
-    /// Refuse, and advise disabling the credentials instead.
-    RefuseDeletion,
     /// Continue without the region, and count it as failed.
     Skip,
 }
@@ -77,12 +75,21 @@ pub(crate) enum Unanswered {
 /// The credentials of each region that answered.
 pub(crate) type Answers = Vec<(RegionName, Vec<Credential>)>;
 
+/// What [`resolve`] has found.
+pub(crate) struct Lookup {
+    pub credentials: Vec<Resolved>,
+    /// Empty if the command line has only access keys.
+    pub answers: Answers,
+    /// Counts the regions that have not answered.
+    pub tally: Tally,
+}
+
 /// Finds the access keys of `names`. Sends no request if all of them are access keys.
 pub(crate) async fn resolve(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
-) -> Result<(Vec<Resolved>, Tally)> {
+) -> Result<Lookup> {
     let needs_lookup = names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
     let (answers, tally) =
         if needs_lookup { look_up(names, unanswered, session).await? } else { Default::default() };
@@ -98,7 +105,8 @@ pub(crate) async fn resolve(
             })
         }
     };
-    Ok((names.iter().map(find).collect::<Result<_>>()?, tally))
+    let credentials = names.iter().map(find).collect::<Result<_>>()?;
+    Ok(Lookup { credentials, answers, tally })
 }
 
 /// Reads the credentials that `names` could mean. Drops the regions that fail from the session.
@@ -119,19 +127,10 @@ pub(crate) async fn look_up(
         return Ok((answers, tally));
     }
 
-    let regions = session.targets.join(",");
-    let advice = if unanswered == Unanswered::RefuseDeletion {
-        let names = Vec::from_iter(names.iter().map(ToString::to_string)).join(" ");
-        format!(
-            "During an outage, disable credentials instead, because only a disabled record shows what a \
-             region has missed: `pi credential disable {names} -r {regions}`. To delete them anyway, use"
-        )
-    } else {
-        "Use".to_owned()
-    };
     Err(Failure::local(format!(
-        "nothing was changed, because the name could mean another credential in a region that failed. \
-         {advice} the access key, or select the other regions: -r {regions}"
+        "nothing was changed, because the name could mean another credential in a region that failed. Use the \
+         access key, or select the other regions: -r {}",
+        session.targets.join(",")
     )))
 }
 

@@ -10,6 +10,7 @@ use pi_types::terminal::escaped;
 use serde_json::Value;
 
 use crate::args::Moment;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::timestamp;
 
@@ -72,6 +73,13 @@ fn expire_time_ms(text: &str, now_ms: i64) -> Result<i64> {
              or a timestamp such as 2027-03-01T12:00:00Z"
         ))),
     }
+}
+
+/// Whether the command line has an `-n` that does not match `grant`. That option limits no
+/// credential, but a user may expect it to.
+pub(crate) fn ignores_namespace(grant: &pi_auth::Grant, cx: &Context) -> bool {
+    let Some(given) = &cx.global.namespace else { return false };
+    grant.restrictions().is_none_or(|limits| limits.to_raw().namespaces != [given.as_str()])
 }
 
 /// All that a grant allows, for the operator who registers it from a file.

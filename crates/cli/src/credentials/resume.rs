@@ -99,12 +99,21 @@ pub(crate) fn excess(wanted: &Grant, stored: &Grant) -> Option<&'static str> {
         [wanted, stored] => wanted == stored,
     };
 
+    // A further claim only narrows who can log in.
+    let has_all_claims = match (wanted.binding(), stored.binding()) {
+        (Some(wanted), Some(stored)) => {
+            let is_required = |(name, value)| wanted.claims().get(name) == Some(value);
+            wanted.issuer() == stored.issuer() && stored.claims().iter().all(is_required)
+        }
+        (wanted, stored) => wanted == stored,
+    };
+
     let differences = [
         (wanted.tenant() != stored.tenant(), "another tenant"),
         (Role::ALL.into_iter().any(is_added), "more roles"),
         (!is_in_scope, "more namespaces"),
         (expiry(wanted) > expiry(stored), "a later expiry"),
-        (wanted.binding() != stored.binding(), "another issuer or other claims"),
+        (!has_all_claims, "another issuer or other claims"),
     ];
     differences.into_iter().find_map(|(differs, name)| differs.then_some(name))
 }
@@ -132,6 +141,7 @@ mod tests {
             let stored = grant(stored);
             assert_eq!(excess(&grant(open.clone()), &stored), Some(difference));
             assert_eq!(excess(&stored, &stored), None);
+            assert_eq!(excess(&stored, &grant(open.clone())), None);
         }
     }
 }

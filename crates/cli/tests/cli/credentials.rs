@@ -277,6 +277,27 @@ fn a_new_tenant_is_reported() {
 }
 
 #[test]
+fn a_namespace_option_is_refused_unless_the_credential_has_exactly_that_namespace() {
+    let (home, fake) = operator(&[]);
+    let create = "credential create ci --tenant=acme --role=pull";
+    home.run(&format!("{create} --offline --output=all.yaml")).succeeded();
+
+    for line in [
+        format!("{create} -n dev"),
+        format!("{create} -n dev --namespaces dev,prod"),
+        format!("{create} -n dev --offline --output=new.yaml"),
+        "credential create --resume all.yaml -n dev".to_owned(),
+    ] {
+        home.run(&line).fails(Exit::Usage, "--namespaces");
+    }
+    assert!(fake.credentials.lock().unwrap().values().all(|stored| stored.is_empty()));
+    assert!(!home.path("new.yaml").exists());
+
+    home.run(&format!("{create} -n dev --namespaces dev")).succeeded();
+    home.var("PI_NAMESPACE", "dev").run(create).succeeded();
+}
+
+#[test]
 fn a_format_is_not_taken_for_the_name_of_a_file() {
     let (home, _) = operator(&[]);
     let create = ["credential", "create", "ci", "--operator", "-o"];
@@ -353,14 +374,22 @@ fn a_name_selects_a_credential_only_if_it_is_unique() {
 fn while_a_region_is_down_a_name_can_only_be_disabled() {
     let (home, fake) = operator(&["eu-west1"]);
     let key = create(&home, "ci", &["--tenant=acme", "-r", "us-central1"]);
+    home.run("credential set-roles ci --role=admin --request-timeout=60s")
+        .fails(Exit::Error, "-r us-central1");
 
-    for change in [&["delete", "ci"][..], &["set-roles", "ci", "--role=admin"]] {
-        home.pi(&[&["credential"], change, &["--request-timeout=60s"]].concat())
-            .fails(Exit::Error, "-r us-central1");
+    for verb in ["disable", "delete", "delete --force"] {
+        let ran = home.run(&format!("credential {verb} ci --request-timeout=60s"));
+        ran.exits(Exit::Partial).reports("error: eu-west1: ");
+        assert_eq!(
+            (ran.out.as_str(), disabled(&fake)),
+            ("us-central1: credential/acme:ci disabled\n", vec![key.clone()])
+        );
+        home.run("credential enable ci -r us-central1").succeeded();
     }
-    let ran = home.pi(&["credential", "disable", "ci", "--request-timeout=60s"]);
-    ran.exits(Exit::Partial).reports("error: eu-west1: ");
-    assert_eq!(disabled(&fake), [key]);
+
+    fake.up("eu-west1");
+    home.run("credential delete ci").succeeded();
+    assert_eq!(home.run("credential list").err, "No credentials found.\n");
 }
 
 #[test]
@@ -376,9 +405,8 @@ fn a_deletion_during_an_outage_advises_disabling_and_the_advice_works() {
 
     fake.down("eu-west1");
     let deletions = ["ci", &keys[1], "in-us -r us-central1"];
-    let [refused, by_key, in_us] = deletions.map(|it| home.run(&format!("credential delete {it}")));
-    assert_eq!([refused.code, by_key.code, in_us.code], [Exit::Error, Exit::Partial, Exit::Success]);
-    follow(refused);
+    let [by_name, by_key, in_us] = deletions.map(|it| home.run(&format!("credential delete {it}")));
+    assert_eq!([by_name.code, by_key.code, in_us.code], [Exit::Partial, Exit::Partial, Exit::Success]);
 
     fake.up("eu-west1");
     follow(by_key);
@@ -406,23 +434,58 @@ fn a_region_that_is_older_or_down_does_not_stop_a_manifest_in_the_others() {
     home.pi(&["diff", "-f", "quota.yaml", "-r", "older"]).fails(Exit::Error, "an older release");
 }
 
+/// Runs `pi` as the shell does for `LINE >NAME`, with an existing file of this mode.
+fn redirected(home: &Home, line: &str, name: &str, mode: u32) -> CommandOutput {
+    let file = std::fs::File::create(home.file(name, "", mode)).unwrap();
+    home.command().args(line.split(' ')).stdout(file).output().unwrap().into()
+}
+
 #[test]
-fn a_key_that_is_redirected_into_a_readable_file_gets_a_warning() {
+fn a_file_that_a_key_is_redirected_to_becomes_private() {
     let (home, _) = operator(&[]);
-    let redirected = |line: &str, mode: u32| {
-        let file = std::fs::File::create(home.file("out.yaml", "", mode)).unwrap();
-        let output = home.command().args(line.split(' ')).stdout(file).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stderr).unwrap()
+    let mode_after = |line: &str, mode| {
+        let ran = redirected(&home, line, "out.yaml", mode);
+        assert!(ran.code == Exit::Success && !ran.err.contains("Warning"), "{ran:?}");
+        std::fs::metadata(home.path("out.yaml")).unwrap().permissions().mode() & 0o777
     };
 
     let create = "credential create ci --tenant=acme --role=pull";
-    let warned = redirected(create, 0o644);
-    assert!(warned.contains("(mode 0644, expected 0600). Run `chmod 600 /"), "{warned}");
-    assert!(warned.contains("out.yaml`") && warned.contains("no default region"), "{warned}");
-    assert!(!redirected(create, 0o600).contains("Warning"));
+    assert_eq!(mode_after(&format!("{create} --issuer=ci --claim=sub=job"), 0o644), 0o644);
+    assert_eq!(mode_after(create, 0o644), 0o600);
 
     home.pi(&["config", "set-credentials", "ci", "--from-file=out.yaml"]).prints("User \"ci\" set.\n");
-    assert!(redirected("config view --raw", 0o640).contains("mode 0640"));
-    assert_eq!(redirected("config view", 0o644), "");
+    assert_eq!(mode_after("config view --raw", 0o640), 0o600);
+    assert_eq!(mode_after("config view", 0o644), 0o644);
+}
+
+#[test]
+fn no_key_is_registered_or_written_for_a_file_that_git_tracks() {
+    let (home, fake) = operator(&[]);
+    let git = |line: &str| {
+        let mut git = std::process::Command::new("git");
+        CommandOutput::from(git.args(line.split(' ')).current_dir(home.path("")).output().unwrap())
+            .succeeded()
+    };
+    let create = "credential create ci --tenant=acme --role=pull";
+    home.run(&format!("{create} --offline --output=other.yaml")).succeeded();
+
+    home.file("ci.yaml", "", 0o644);
+    git("init");
+    git("add ci.yaml .pi/config");
+    std::fs::remove_file(home.path("ci.yaml")).unwrap();
+    let config = home.read(".pi/config");
+
+    for options in ["--output=ci.yaml", "--output=ci.yaml --offline", "--set-credentials=ci"] {
+        home.run(&format!("{create} {options}")).fails(Exit::Error, "git rm --cached");
+    }
+    home.run("config set-credentials ci --from-file=other.yaml").fails(Exit::Error, "git rm --cached");
+    redirected(&home, create, "ci.yaml", 0o600).fails(Exit::Error, "git rm --cached");
+    assert_eq!((home.read("ci.yaml"), home.read(".pi/config")), (String::new(), config));
+    assert!(fake.credentials.lock().unwrap().values().all(|stored| stored.is_empty()));
+
+    // A change without a new key is allowed, and the advice leads to a file that Git ignores.
+    home.run("config use-context operator").succeeded();
+    git("rm --cached ci.yaml");
+    redirected(&home, create, "ci.yaml", 0o644).succeeded();
+    assert_eq!(git("check-ignore ci.yaml"), "ci.yaml\n");
 }

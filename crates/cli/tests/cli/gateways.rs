@@ -91,15 +91,16 @@ fn fail_if_left_changes_nothing_if_a_region_is_down_or_only_another_gateway_has_
 }
 
 #[test]
-fn every_revocation_warns_of_a_further_region_also_if_it_fails() {
+fn a_revocation_that_misses_a_further_region_names_it_and_does_not_succeed() {
     let (outdated, current) = (Fake::start(&["us-central1"], &[]), Fake::start(&BOTH, &[]));
     let home = client_of(&outdated).var("PI_TOKEN", "insecure-operator:ops");
     home.run("credential create ci --tenant acme --role admin").succeeded();
+    run(&home, "credential disable ci -r us-central1", &outdated, &current.address).succeeded();
 
     for (words, code) in [
-        ("set-roles ci --role read", Exit::Success),
-        ("disable ci", Exit::Success),
-        ("delete ci", Exit::Success),
+        ("set-roles ci --role read", Exit::Partial),
+        ("disable ci", Exit::Partial),
+        ("delete ci", Exit::Partial),
         ("disable ci", Exit::Error),
     ] {
         let ran = run(&home, &format!("credential {words}"), &outdated, &current.address);
@@ -109,4 +110,23 @@ fn every_revocation_warns_of_a_further_region_also_if_it_fails() {
 
     let copy = run(&home, "credential copy ci --from us-central1 -r eu-west1", &outdated, &current.address);
     copy.fails(Exit::Error, &format!("with --server {}", current.address));
+}
+
+#[test]
+fn deleting_a_manifest_does_not_succeed_through_a_gateway_that_lacks_a_region() {
+    let (outdated, current) = (Fake::start(&["us-central1"], &[]), Fake::start(&BOTH, &[]));
+    let home = client_of(&outdated).var("PI_TOKEN", "insecure-operator:ops");
+    home.run("config set-context ops -r us-central1").succeeded();
+    home.run("config use-context ops").succeeded();
+    let manifest = "apiVersion: secrets.pi/v1\nkind: Credential\nmetadata: {name: ci, tenant: acme}\n\
+                    spec: {roles: [pull], issuer: ci, claims: {sub: job}}\n";
+    home.file("ci.yaml", manifest, 0o644);
+
+    let delete = |options: &str| {
+        run(&home, &format!("delete -f ci.yaml --ignore-not-found{options}"), &outdated, &current.address)
+    };
+    for options in ["", " --all-regions"] {
+        delete(options).exits(Exit::Partial).reports(&format!("--server {}", current.address));
+    }
+    delete(" -r us-central1").succeeded();
 }

@@ -30,13 +30,13 @@ pub(super) async fn register_jobs(file: &ClusterFile<'_>, region: &Region, cx: &
     // generating a new one.
     let resume = Some(file.keys().job_credential(&region.name));
     let existing = ApiCredentialCreateArgs { resume, ..Default::default() };
-    create::run(&existing, &cx.in_regions(vec![region.name.to_string()])).await
+    create::run(&existing, &in_regions(vec![region.name.to_string()], cx)).await
 }
 
 /// Creates the administrator of `tenant` in the chosen regions, and writes its credential to
 /// `TENANT.yaml` in the working directory. If that file exists, it is only checked.
 pub(super) async fn create_admin(file: &ClusterFile<'_>, tenant: TenantId, cx: &Context) -> Result {
-    let cx = &cx.in_regions(file.cluster.regions.keys().map(ToString::to_string).collect());
+    let cx = &in_regions(file.cluster.regions.keys().map(ToString::to_string).collect(), cx);
     let path = PathBuf::from(format!("{tenant}.yaml"));
     if path.exists() {
         check_registered(file, &tenant, &path, cx).await?;
@@ -51,6 +51,13 @@ pub(super) async fn create_admin(file: &ClusterFile<'_>, tenant: TenantId, cx: &
         ..Default::default()
     };
     create::run(&admin, cx).await
+}
+
+/// The context for [`create::run`], which would refuse the `-n` that `pi cluster` ignores.
+fn in_regions(regions: Vec<String>, cx: &Context) -> Context {
+    let mut cx = cx.in_regions(regions);
+    cx.global.namespace = None;
+    cx
 }
 
 /// Fails if a region lacks the credential in `path`. This does not register a missing credential,

@@ -16,7 +16,7 @@ use pi_types::RegionName;
 
 use super::super::names::Answers;
 use super::super::resume::excess;
-use super::super::{CONFIGURED_OPERATOR, declared, grant_in, label, list};
+use super::super::{CONFIGURED_OPERATOR, grant_in, label, list};
 
 /// How the command line has selected the credentials.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -97,8 +97,6 @@ pub(super) struct Route<'a> {
 }
 
 const COMPARE: &str = "To compare the regions: `pi credential list`";
-const IN_MANIFEST: &str =
-    ". Remove it from its manifest, or the next apply can create it, enabled, in a region that lacks it";
 
 /// A record and its region.
 type RecordInRegion<'a> = (&'a RegionName, &'a Credential);
@@ -144,9 +142,8 @@ impl<'a> Records<'a> {
     fn revocation(&self, record: &Credential, now_ms: i64) -> Option<String> {
         self.with_access_key(record).find_map(|(region, other)| {
             let is_expired = grant_in(region, other).is_some_and(|grant| grant.is_expired(now_ms));
-            let advice = if other.disabled && declared(other).is_some() { IN_MANIFEST } else { "" };
             (other.disabled || is_expired)
-                .then(|| format!("it is {} in {region}{advice}", list::status(other, now_ms)))
+                .then(|| format!("it is {} in {region}", list::status(other, now_ms)))
         })
     }
 

@@ -89,7 +89,7 @@ async fn a_manifest_is_compared_applied_exported_and_deleted() {
     );
     assert_has(
         &site.with("apply --dry-run=server", ACCESS, Exit::Success).await,
-        &["created (server dry run)", "only us-central1"],
+        &["created (server dry run)"],
     );
     site.run("get tenants zeta --all-regions", Exit::Error).await;
 
@@ -201,6 +201,7 @@ async fn new_claims_need_force_and_end_the_watches_of_the_old_ones() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_never_enables_what_an_operator_disabled() {
+    const DISABLED: &str = "not created, because it is disabled in us-central1";
     let Some(site) = Site::start("access-disabled").await else { return };
     site.with(&format!("apply -r {US}"), ACCESS, Exit::Success).await;
     site.run("credential disable zeta:ci", Exit::Success).await;
@@ -212,13 +213,13 @@ async fn apply_never_enables_what_an_operator_disabled() {
         ("apply --force", &more_roles, Exit::Success, "stays disabled"),
         ("apply", &moved, Exit::Partial, "is disabled"),
         ("apply --force", &moved, Exit::Partial, "is disabled"),
-        (
-            "apply --force --all-regions",
-            ACCESS,
-            Exit::Partial,
-            "not created, because it is disabled in us-central1",
-        ),
+        ("apply --force --all-regions", ACCESS, Exit::Partial, DISABLED),
         ("apply -r eu-west1", &exported, Exit::Error, "disabled when the manifest was exported"),
+        ("apply -r eu-west1", ACCESS, Exit::Partial, DISABLED),
+        ("apply -r eu-west1 --force", ACCESS, Exit::Partial, DISABLED),
+        ("apply -r eu-west1 --dry-run=server", ACCESS, Exit::Partial, DISABLED),
+        ("create -r eu-west1", ACCESS, Exit::Partial, DISABLED),
+        ("diff -r eu-west1", ACCESS, Exit::Partial, DISABLED),
     ] {
         assert_has(&site.with(command, text, code).await, &[printed]);
         for (region, repository) in [(US, "1"), (US, "2"), (EU, "1")] {
@@ -226,17 +227,85 @@ async fn apply_never_enables_what_an_operator_disabled() {
         }
     }
 
-    assert_has(
-        &site.with("apply -r eu-west1 --dry-run=server", ACCESS, Exit::Success).await,
-        &["grants credential zeta:ci: tenant zeta, roles read,pull", "is disabled in us-central1"],
-    );
-
     site.run("credential enable ci", Exit::Success).await;
     for command in ["apply", "diff"] {
         assert_has(&site.with(command, &exported, Exit::Error).await, &["credential disable zeta:ci"]);
     }
     assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
-    assert_has(&site.run("credential delete ci", Exit::Success).await, &["creates it again, enabled"]);
+    site.with("apply -r eu-west1", ACCESS, Exit::Success).await;
+    assert_eq!(site.log_in(EU, AUDIENCE, "1").await, "ci");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_apply_undoes_no_deletion_and_no_removal_of_roles() {
+    let Some(site) = Site::start("access-deleted").await else { return };
+    let key = pi_auth::declared::access_key("zeta:ci").unwrap();
+    site.with(&format!("apply -r {US}"), ACCESS, Exit::Success).await;
+    site.with(&format!("apply -r {EU}"), &ACCESS.replace("pull, ", ""), Exit::Success).await;
+
+    // Only us-central1 would lose a role, and eu-west1 does not gain one either.
+    let before = site.stdout("credential list -o json").await;
+    for words in ["zeta:ci --role read,write".to_owned(), format!("{key} --role read -r {US}")] {
+        let refusal = site.run(&format!("credential set-roles {words}"), Exit::Error).await;
+        assert_has(&refusal, &["manifest", "role(s) pull.", "credential disable zeta:ci"]);
+    }
+    assert_eq!(site.stdout("credential list -o json").await, before);
+    site.run("credential set-roles zeta:ci --role read,access", Exit::Success).await;
+
+    for name in ["zeta:ci", key.as_str()] {
+        let deleted = site.run(&format!("credential delete {name}"), Exit::Success).await;
+        assert_has(&deleted, &[&format!("{EU}: credential/{name} disabled"), "--force"]);
+
+        assert_has(&site.with("apply --all-regions", ACCESS, Exit::Success).await, &["stays disabled"]);
+        for region in [US, EU] {
+            assert_has(&site.log_in(region, AUDIENCE, "1").await, &["disabled"]);
+        }
+        site.run("credential enable zeta:ci", Exit::Success).await;
+    }
+
+    let deleted = site.run("credential delete zeta:ci --force", Exit::Success).await;
+    assert_has(&deleted, &["zeta:ci deleted", "creates it again, enabled"]);
+    site.run("get credentials zeta:ci --all-regions", Exit::Error).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_option_creates_no_credential_for_other_namespaces() {
+    let Some(site) = Site::start("access-namespace").await else { return };
+    let (credential, _) = ACCESS.split_once("---\n").unwrap();
+    let in_namespaces = |list: &str| format!("{credential}  namespaces: [{list}]\n");
+
+    for text in [ACCESS.to_owned(), in_namespaces("dev, prod"), in_namespaces("prod")] {
+        for command in ["apply", "create", "apply --dry-run=client"] {
+            assert_has(
+                &site.with(&format!("{command} -n dev"), &text, Exit::Usage).await,
+                &["spec.namespaces"],
+            );
+        }
+    }
+    site.run("get tenants zeta --all-regions", Exit::Error).await;
+
+    let applied = site.with("apply -n dev", &in_namespaces("dev"), Exit::Success).await;
+    assert!(!applied.contains("Warning"), "{applied}");
+    assert_has(&site.with("delete -n prod", credential, Exit::Success).await, &["zeta:ci deleted"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_takes_rights_away_before_it_asks_other_regions_about_a_new_credential() {
+    let Some(mut site) = Site::start("access-order").await else { return };
+    let (credential, _) = ACCESS.split_once("---\n").unwrap();
+    site.with("apply", credential, Exit::Success).await;
+    site.cluster.kill(pi_dev::Role::Region, EU, 1).await.unwrap();
+
+    // The region refuses the change of the second document, which shows when it was sent.
+    let text = format!(
+        "{}---\n{}",
+        credential.replace("name: ci", "name: web"),
+        credential.replace("github", "absent")
+    );
+    let printed = site.with(&format!("apply --force -r {US}"), &text, Exit::Partial).await;
+    let position = |words| printed.find(words).unwrap_or_else(|| panic!("no {words:?} in {printed}"));
+    assert!(position("no token issuer absent") < position("could not ask eu-west1"), "{printed}");
+    assert_eq!(site.log_in(US, "pi-dev/zeta:web", "1").await, "web");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -247,16 +316,13 @@ async fn a_disabled_credential_does_not_reach_another_region_without_a_warning()
     for name in ["ci", "web", "app"] {
         site.with(&format!("apply -r {US}"), &named(name), Exit::Success).await;
     }
-    assert_has(
-        &site.run("credential disable zeta:ci", Exit::Success).await,
-        &["Remove it from the manifest"],
-    );
-    assert_has(&site.run(&format!("{COPY} zeta:ci"), Exit::Error).await, &["Remove it from its manifest"]);
+    site.run("credential disable zeta:ci", Exit::Success).await;
+    assert_has(&site.run(&format!("{COPY} zeta:ci"), Exit::Error).await, &["it is disabled in us-central1"]);
 
     // One warning names the issuer of both copies, and only while there is something to copy.
     for (option, warnings) in [("--dry-run", 1), ("--yes", 1), ("--yes", 0)] {
         let printed = site.run(&format!("{COPY} --tenant zeta {option}"), Exit::Success).await;
-        assert_has(&printed, &["(zeta:ci): it is disabled in us-central1. Remove it from its manifest"]);
+        assert_has(&printed, &["(zeta:ci): it is disabled in us-central1"]);
         assert_eq!(printed.matches("these issuers: github. ").count(), warnings, "{printed}");
     }
 
@@ -370,29 +436,53 @@ async fn taking_access_away_names_the_regions_that_still_grant_it() {
     let assert_silent = |printed: String| assert!(!printed.contains("Warning"), "{printed}");
     site.with("apply --all-regions", ACCESS, Exit::Success).await;
 
+    // A region that grants less, or to fewer tokens, fails no job.
     assert_silent(site.with("apply", &ACCESS.replace("pull", "access"), Exit::Success).await);
-    assert_has(&site.with("apply", &ACCESS.replace("pull, ", ""), Exit::Success).await, &[GRANTS_MORE]);
-    assert_has(
-        &site.with("apply --force", &ACCESS.replace("'1'", "'2'"), Exit::Success).await,
-        &[GRANTS_MORE],
-    );
-    assert_has(&site.with("delete", ACCESS, Exit::Success).await, &[WORKS]);
-    assert_silent(site.with("apply", ACCESS, Exit::Success).await);
+    site.with(&format!("apply --force -r {EU}"), &ACCESS.replace("'1'", "'1', ref: main"), Exit::Success)
+        .await;
+    site.with("apply", ACCESS, Exit::Success).await;
+    site.with("apply --force --all-regions", ACCESS, Exit::Success).await;
 
-    let in_us = |verb: &str| format!("credential {verb} zeta:ci -r {US}");
-    assert_silent(site.run(&in_us("set-roles --role=admin"), Exit::Success).await);
-    assert_has(&site.run(&in_us("set-roles --role=read"), Exit::Success).await, &[GRANTS_MORE]);
+    // A repeated job keeps failing, and changes no other region.
+    let (fewer_roles, moved) = (ACCESS.replace("pull, ", ""), ACCESS.replace("'1'", "'2'"));
+    let in_eu = format!("credential list -o json -r {EU}");
+    let before = site.stdout(&in_eu).await;
+    for (command, text, printed) in [
+        ("apply", &*fewer_roles, GRANTS_MORE),
+        ("apply --force", &moved, GRANTS_MORE),
+        ("delete", ACCESS, WORKS),
+    ] {
+        for _ in 0..2 {
+            assert_has(&site.with(command, text, Exit::Partial).await, &[printed, "--all-regions"]);
+        }
+    }
+    assert_eq!(site.stdout(&in_eu).await, before);
+    assert_silent(site.with("apply", ACCESS, Exit::Success).await);
+    assert_has(&site.with(&format!("apply -r {US}"), &fewer_roles, Exit::Success).await, &[GRANTS_MORE]);
+
+    let in_us = |verb: &str| format!("credential {verb} -r {US}");
+    site.run("credential create bot --tenant zeta --role pull,read", Exit::Success).await;
+    assert_silent(site.run(&in_us("set-roles zeta:bot --role=admin"), Exit::Success).await);
     assert_has(
-        &site.run(&in_us("disable"), Exit::Success).await,
+        &site.run(&in_us("set-roles zeta:bot --role=read"), Exit::Success).await,
+        &["still grants more"],
+    );
+    assert_has(
+        &site.run(&in_us("disable zeta:ci"), Exit::Success).await,
         &[WORKS, "repeat the command with -r eu-west1"],
     );
     assert_silent(site.run(&format!("credential disable zeta:ci -r {EU}"), Exit::Success).await);
     assert_silent(site.run("credential enable zeta:ci", Exit::Success).await);
 
-    // A region that is down is named, and does not fail the command.
+    // A region that is down counts only in a run that takes rights away, and only without -r.
     site.cluster.kill(pi_dev::Role::Region, EU, 1).await.unwrap();
-    assert_silent(site.run(&in_us("set-roles --role=admin"), Exit::Success).await);
-    let printed = site.run(&in_us("delete"), Exit::Success).await;
+    assert_silent(site.with("apply", ACCESS, Exit::Success).await);
+    assert_has(
+        &site.with("apply", &fewer_roles, Exit::Partial).await,
+        &["configured", "could not ask eu-west1"],
+    );
+    assert_silent(site.run(&in_us("set-roles zeta:ci --role=admin"), Exit::Success).await);
+    let printed = site.run(&in_us("delete zeta:ci --force"), Exit::Success).await;
     assert_has(&printed, &["zeta:ci deleted", "could not ask eu-west1", "check later"]);
     assert!(!printed.contains("Nothing was changed"), "{printed}");
 }

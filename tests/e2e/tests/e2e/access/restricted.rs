@@ -13,8 +13,7 @@ async fn a_tenants_admin_creates_resumes_and_disables_an_expiring_credential_for
     let operator = Pi::configured(cluster.dir());
     let (alice, ci) = (Pi::with_config(file("alice")), Pi::with_config(file("ci")));
 
-    let created = operator.line(&create("alice", "--role admin --expires 30d -n dev"), Exit::Success).await;
-    assert!(created.contains("-n is ignored") && created.contains("--namespaces"), "{created}");
+    operator.line(&create("alice", "--role admin --expires 30d"), Exit::Success).await;
     for namespace in ["dev", "prod"] {
         let secret = format!(
             "secret create db -n {namespace} --docker-server=r.example --docker-username={namespace}"

@@ -38,7 +38,7 @@ pub async fn follow(site: &mut Site) {
     // The same release changes to a key. Each credential's name is unique, so it can be deleted.
     let [install] = blocks(PAGE, "In Kubernetes");
     site.follow(&install);
-    site.must_run(&Operator, "pi credential delete acme:renew-keyless");
+    site.must_run(&Operator, "pi credential delete acme:renew-keyless --force");
     let token = issue_token(site, 11 * HOUR);
     run_job(site).await;
     assert_stored(site, &token);

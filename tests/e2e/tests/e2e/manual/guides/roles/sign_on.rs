@@ -38,7 +38,7 @@ pub fn follow(site: &mut Site) {
     assert_has(&site.must_run(&Anyone, PULL_AS_LEAVER), &["of-the-team"]);
     rotate_without_the_leaver(site, &gitea.create_group(&[&colleague]));
 
-    site.must_run(&Operator, "pi credential delete acme:developers; rm -r .pi");
+    site.must_run(&Operator, "pi credential delete acme:developers --force; rm -r .pi");
 }
 
 /// Follows the page as the operator, and then as `member`.

@@ -93,7 +93,7 @@ async fn install_without_a_key_and_uninstall(site: &mut Site) {
     // The same release changes to a key. Each credential's name is unique, so it can be deleted.
     let [install_with_key] = blocks(PAGE, "Install");
     site.follow(&install_with_key);
-    site.must_run(&Operator, "pi credential delete acme:sync-keyless");
+    site.must_run(&Operator, "pi credential delete acme:sync-keyless --force");
     let sync = Running::start(site).await;
     assert_follows(site, US, "with-a-key");
     assert_eq!(workloads(site), "Deployment CronJob");
