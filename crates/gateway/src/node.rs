@@ -24,8 +24,9 @@ use crate::frames::{NodeAnswer, NodeFrames, SendError};
 use crate::headers;
 use crate::relay::{self, Relay};
 
-/// The receive window, large enough that a full page of a list needs no window update.
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+/// The receive window. A full page of a list must fit into it, because a node holds only a few
+/// unsent pages. A client that does not read could otherwise block every list of that node.
+const STREAM_WINDOW_BYTES: u32 = 2 * pi_types::limits::LIST_PAGE_BYTES_MAX as u32;
 /// All tenants share this window, so the answers that some do not read must not fill it.
 const CONNECTION_WINDOW_BYTES: u32 = 2 * crate::backlog::BYTES_MAX as u32;
 /// The limit on an answer's headers: far more than a working node sends.

@@ -4,6 +4,7 @@ mod dry_runs;
 mod limit;
 mod relay;
 mod routing;
+mod unsent;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ use crate::operations::keys::Keys;
 use crate::pods::PodService;
 use crate::secrets::SecretService;
 
-/// The largest response: a full page of a list, with a margin.
+/// The largest response: the rows of a search of the audit trail, with a margin.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A connection that is idle for this long is pinged, and closed if it does not answer. Until then,
 /// the watches of a dead gateway count against the limits, and can block their clients' retries.

@@ -71,6 +71,19 @@ pub(crate) struct Permit {
     waiting: Option<(Ticket, oneshot::Receiver<()>)>,
 }
 
+/// The permit of a large answer. It travels in the response's extensions, and `server/unsent.rs`
+/// keeps it until the answer is written to the socket.
+#[derive(Clone)]
+pub(crate) struct Unsent {
+    _permit: Arc<Permit>,
+}
+
+impl Unsent {
+    pub(super) fn new(permit: Permit) -> Self {
+        Self { _permit: Arc::new(permit) }
+    }
+}
+
 impl FairQueue {
     /// At most `permits` requests run, and at most `open_max` run or wait.
     pub(super) fn new(permits: usize, open_max: usize) -> Self {

@@ -33,7 +33,6 @@ use pi_proto::secrets::v1::watch_response::Kind;
 use pi_state::Header;
 use pi_state::query::{ChangeKind, TooOld};
 use pi_types::credential::Namespaces;
-use pi_types::limits::LIST_PAGE_DEFAULT;
 use pi_types::{Namespace, SecretName, Selector, TenantId, Uid};
 use tokio::time::timeout;
 
@@ -43,8 +42,8 @@ use crate::core::{Call, Core, View};
 use crate::validate::Fields;
 use crate::{Failure, Result};
 
-/// Changes per read of the feed.
-const CHANGES_MAX: usize = 32;
+/// Objects or changes per read of the state. A watch that is not read keeps them in memory.
+const READ_MAX: usize = 8;
 /// The time limit for sending the initial state, which pins a view of the store.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Above this many matching objects, a watch with a label selector stops tracking them.
@@ -236,7 +235,7 @@ impl<T: Object> Task<T> {
         loop {
             let namespace = self.watch.namespace.as_ref();
             let selector = &self.watch.selector;
-            let filter = Filter { tenant: &self.tenant, namespace, selector, limit: LIST_PAGE_DEFAULT };
+            let filter = Filter { tenant: &self.tenant, namespace, selector, limit: READ_MAX };
             let (objects, more) = list_within::<T>(&*view, self.watch.scope.as_ref(), filter, last)?;
             last = objects.last().map(T::place);
             for object in objects {
@@ -256,10 +255,9 @@ impl<T: Object> Task<T> {
     async fn send_changes(&mut self) -> Result<bool, End> {
         let mut sent = false;
         loop {
-            let changes =
-                T::changes(&*self.core.replica().read_stale(), &self.tenant, self.after, CHANGES_MAX)?
-                    .map_err(|TooOld { oldest }| too_old(self.after, oldest))?;
-            let complete = changes.len() < CHANGES_MAX;
+            let changes = T::changes(&*self.core.replica().read_stale(), &self.tenant, self.after, READ_MAX)?
+                .map_err(|TooOld { oldest }| too_old(self.after, oldest))?;
+            let complete = changes.len() < READ_MAX;
             self.outlet.check_if_due()?;
 
             for Change { revision, kind: change, object } in changes {

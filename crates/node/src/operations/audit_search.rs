@@ -81,7 +81,13 @@ impl Operations {
             token.positions.extend(answer.next.map(|next| (*id, next)));
         }
         let next_page_token = token.encode_to_vec();
-        Ok(ListAuditRowsResponse { next_page_token, searched_bytes, remaining_bytes, ..findings.into_page() })
+        let page = ListAuditRowsResponse {
+            next_page_token,
+            searched_bytes,
+            remaining_bytes,
+            ..findings.into_page()
+        };
+        self.core.wait_to_send_report(call, page).await
     }
 
     /// The gaps that nodes have left which are no longer members.

@@ -62,7 +62,7 @@ impl Operations {
             None if merged.readers.is_empty() => return Err(Failure::Rejected(Reject::NotFound)),
             None => {}
         }
-        Ok(merged)
+        self.core.wait_to_send_report(call, merged).await
     }
 
     /// One node's list, or the node's id if it does not answer.

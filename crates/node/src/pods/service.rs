@@ -19,7 +19,7 @@ use crate::validate::{Fields, Freshness, Target};
 use crate::{Failure, Result};
 
 /// A larger manifest can take a millisecond to parse, so it is parsed on another thread. It also
-/// needs a permit, because many of them would fill the memory for pending proposals.
+/// needs a permit to be stored or sent, because many of them would fill the node's memory.
 const SMALL_MANIFEST_BYTES_MAX: usize = 8 * 1024;
 
 #[tonic::async_trait]
@@ -113,6 +113,10 @@ impl PodService {
         let revision = Header::read(&*view)?.revision;
         let meta = query::pod(&*view, tenant, &namespace, &name)?;
         let meta = meta.ok_or(Failure::Rejected(Reject::PodNotFound))?;
+        if meta.manifest_bytes as usize > SMALL_MANIFEST_BYTES_MAX {
+            self.core.wait_to_build_page(call).await?;
+        }
+
         let manifest = query::pod_manifest(&*view, tenant, &meta)?;
         let mut events = query::pod_events(&*view, tenant, &meta)?;
         events.iter_mut().for_each(|event| super::pod::reword(&mut event.message));
