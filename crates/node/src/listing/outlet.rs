@@ -23,7 +23,8 @@ use super::watches::WatchPermit;
 use crate::core::{Call, Core};
 use crate::{Failure, Result};
 
-const CHANNEL_MESSAGES: usize = 8;
+/// Few, because a watch that is not read keeps them in memory.
+const CHANNEL_MESSAGES: usize = 4;
 /// How often a watch rechecks leadership and permission.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The maximum age of the last proof of leadership. The health task pauses 500 ms between probes,
@@ -109,6 +110,16 @@ impl<A> Outlet<A> {
             () = self.sender.closed() => Err(End::Disconnected),
             () = own_deadline => Err(End::Failed(Kind::WatchDeadline(()).into())),
         }
+    }
+
+    /// Waits for `pause`, as long as the watch may continue.
+    pub(crate) async fn pause(&mut self, pause: Duration) -> Result<(), End> {
+        let until = time::Instant::now() + pause;
+        while let Ok(idle) = time::timeout_at(until, self.idle()).await {
+            idle?;
+            self.check_if_due()?;
+        }
+        Ok(())
     }
 
     /// Checks leadership and permission, at most every [`CHECK_EVERY`]. Every loop of a watch must

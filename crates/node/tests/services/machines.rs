@@ -32,7 +32,7 @@ async fn a_pending_pod_has_a_reason_and_is_bound_when_a_machine_fits() {
     register(&node, &one, "m1", &[]).await;
     let bound = wait_for_pod(&node, "any", |pod| machine_of(pod) == "m1").await;
     assert_eq!(bound.events.last().unwrap().message, "bound to machine m1");
-    let expected = "0/1 machines are available: 1 not matching the pod's nodeSelector";
+    let expected = "no machine matches the pod's nodeSelector";
     wait_for_pod(&node, "ssd", |pod| why(pod) == expected).await;
 
     let two = kubelet(&node, "m2").await;
@@ -84,8 +84,7 @@ async fn a_heartbeat_timeout_makes_pods_unknown_until_the_kubelet_returns() {
 
         wait_for_pod(&node, "a", |pod| pod.status.clone().unwrap().phase() == Phase::Unknown).await;
         create_pod(&node, "b", ON_M1).await;
-        let why =
-            "0/2 machines are available: 1 not sending heartbeats, 1 not matching the pod's nodeSelector";
+        let why = "no machine that could run the pod is sending heartbeats";
         wait_for_pod(&node, "b", |pod| pod.status.clone().unwrap().conditions[0].message == why).await;
         // m2 registered before m1, so only its heartbeats have kept its pod unchanged.
         assert_eq!(get_pod(&node, "kept").await.revision, kept.revision);

@@ -56,7 +56,13 @@ pub fn check(history: &History, coverage: &mut Coverage) -> TestCaseResult {
 /// Checks the header, and the changes that a transaction of one entry reports to its node.
 fn check_effects(applied: &Applied, model: &Model, index: u64, answer: &Response) -> TestCaseResult {
     prop_assert_eq!(applied.header.log_time_ms, model.requests.log_time_ms, "log time at entry {}", index);
-    prop_assert!(applied.pods_changed || applied.machines.is_empty());
+
+    let with_changed_pod = model
+        .tenants
+        .iter()
+        .filter(|(_, tenant)| tenant.pods.feed.back().is_some_and(|change| change.revision == index));
+    let with_changed_pod: Vec<_> = with_changed_pod.map(|(id, _)| id.as_str()).collect();
+    prop_assert_eq!(applied.pods.iter().map(|pod| pod.tenant.as_str()).collect::<Vec<_>>(), with_changed_pod);
 
     let touched = model.tenants.iter().filter(|(_, tenant)| {
         tenant.feed.back().is_some_and(|change| change.revision == index)
