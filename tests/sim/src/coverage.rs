@@ -26,6 +26,8 @@ pub enum Situation {
     PullRefused,
     /// The machine of a pod exceeded the heartbeat timeout.
     MachineLost,
+    /// After the faults, a pod waited because every machine that it selects was full.
+    MachinesFull,
     /// A tenant's watch delivered a change after it had reconnected.
     WatchResumed,
 }

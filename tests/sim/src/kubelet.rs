@@ -32,6 +32,8 @@ pub const NAME_LABEL: &str = "machine";
 pub struct Kubelet {
     pub name: String,
     pub runtime: Arc<Runtime>,
+    /// How many pods the machine takes. `None` keeps the kubelet's default.
+    pub pods_max: Option<u32>,
     region: RegionName,
     gateway: Ipv4Addr,
     data_dir: PathBuf,
@@ -50,6 +52,7 @@ impl Kubelet {
             socket: dir.join(format!("{name}.sock")),
             name,
             runtime: Arc::default(),
+            pods_max: None,
             region,
             gateway,
             has_credential: watch::Sender::new(false),
@@ -91,7 +94,7 @@ impl Kubelet {
 
     fn config(&self) -> Result<Config> {
         let Self { name, region, .. } = self;
-        let text = format!(
+        let mut text = format!(
             "cluster = '{}'\nregion = '{region}'\nnode_name = '{name}'\ngateways = ['{}']\n\
              insecure_plaintext = true\nmonitor_listen = ''\nlabels.{NAME_LABEL} = '{name}'\n\
              data_dir = '{}'\ncredential = '{}'\ncri = 'unix://{}'\n",
@@ -101,6 +104,8 @@ impl Kubelet {
             self.credential.display(),
             self.socket.display(),
         );
+        text.extend(self.pods_max.map(|pods_max| format!("pods_max = {pods_max}\n")));
+
         let file = Some((Path::new("kubelet.toml"), text.as_str()));
         Ok(pi_runtime::config::from_sources(file, ENV_PREFIX, std::iter::empty(), &[])?)
     }

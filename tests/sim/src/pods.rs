@@ -1,7 +1,7 @@
 //! The rules of a world with pods. [`tenant`] is its load.
 //!
 //! - **`StuckPod`:** once the faults have ended and its secret is right, every pod reaches
-//!   `ImagesPulled`.
+//!   `ImagesPulled`. A pod may keep waiting only if every machine that it selects is full.
 //! - **`NotPulled`:** whenever a pod shows `ImagesPulled`, its machine has pulled the image. A
 //!   machine that has lost the image pulls it again.
 //! - **`WrongLogin`:** every pull uses a password of the secret that its pod names.
@@ -21,8 +21,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
 use pi_chaos::check::Rule;
+use pi_client::nodes::Node;
 use pi_client::pods::{Phase, Pod};
-use pi_client::{CallOptions, pods, secrets};
+use pi_client::{CallOptions, Client, pods, secrets};
 use pi_types::RegionName;
 use tokio::time::{Instant, sleep};
 
@@ -42,6 +43,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TENANTS: [&str; 2] = ["acme", "zeta"];
 const IMAGES_PULLED: &str = "ImagesPulled";
 
+/// The capacity of each machine. It is small in a fifth of the worlds, so that pods wait for each
+/// other's places. `None` is the kubelet's default.
+#[must_use]
+pub fn pods_max(seed: u64) -> Option<u32> {
+    (seed % 5 == 1).then_some(3)
+}
+
 /// A rule that was broken, and how.
 type Broken = (Rule, String);
 
@@ -51,6 +59,7 @@ fn broken<E: Display>(rule: Rule) -> impl Fn(E) -> Broken {
 
 /// The machines and tenants of a world with pods.
 pub struct Pods {
+    operator: Client,
     kubelets: Vec<Arc<Kubelet>>,
     tenants: Vec<Watched>,
 }
@@ -84,7 +93,7 @@ impl Pods {
                 secrets: Mirror::open(secrets).await?,
             });
         }
-        Ok(Self { kubelets, tenants })
+        Ok(Self { operator, kubelets, tenants })
     }
 
     /// Runs the tenants until `is_healed`, and then until their pods have settled. Returns the
@@ -92,7 +101,7 @@ impl Pods {
     pub async fn run(&self, is_healed: impl Fn() -> bool) -> Vec<Broken> {
         let tenants = self.tenants.iter().map(async |watched| {
             let work = async {
-                watched.tenant.work(&is_healed).await;
+                watched.tenant.work(&self.kubelets, &is_healed).await;
                 self.settle(watched).await
             };
             tokio::select! {
@@ -131,7 +140,12 @@ impl Pods {
 
         let have_images = async || {
             let all = tenant.pods().await.map_err(broken(Rule::NotServing))?;
-            all.iter().try_for_each(|pod| self.check_settled(tenant, pod))
+            let machines = self.operator.list_machines(Default::default(), CallOptions::default()).await;
+            let machines = machines.map_err(broken(Rule::NotServing))?.nodes;
+
+            let (waiting, bound): (Vec<_>, Vec<_>) = all.iter().partition(|pod| is_waiting(pod));
+            waiting.iter().try_for_each(|pod| check_fits_nowhere(pod, &machines))?;
+            bound.iter().try_for_each(|pod| self.check_settled(tenant, pod))
         };
         within(PULLED_WITHIN, have_images).await?;
 
@@ -192,6 +206,29 @@ impl Pods {
         let kubelet = self.kubelets.iter().find(|kubelet| Some(&kubelet.name) == name);
         Ok(kubelet.with_context(|| format!("pod {} has no machine: {:?}", pod.name, pod.status))?)
     }
+}
+
+fn is_waiting(pod: &Pod) -> bool {
+    pod.status.as_ref().is_none_or(|status| status.node_name.is_empty())
+}
+
+/// Checks that a waiting pod selects only full machines, and shows that as its reason.
+fn check_fits_nowhere(pod: &Pod, machines: &[Node]) -> Result<(), Broken> {
+    let is_selected =
+        |machine: &&Node| pod.node_selector.iter().all(|(key, value)| machine.labels.get(key) == Some(value));
+    if let Some(free) = machines.iter().filter(is_selected).find(|machine| machine.pods < machine.pods_max) {
+        return Err((
+            Rule::StuckPod,
+            format!("pod {} fits on {}, but {:?}", pod.name, free.name, pod.status),
+        ));
+    }
+
+    let mut conditions = pod.status.iter().flat_map(|status| &status.conditions);
+    if !conditions.any(|condition| condition.message.ends_with("is at its pod limit")) {
+        return Err((Rule::StuckPod, format!("pod {} waits for a place, but {:?}", pod.name, pod.status)));
+    }
+    Situation::MachinesFull.note();
+    Ok(())
 }
 
 /// Checks each change of a tenant's secrets. Returns only if a rule is broken.

@@ -9,7 +9,7 @@ use crate::world::Summary;
 
 /// A situation must occur at least once for every so many worlds of a theme. The usual rates are
 /// several times as high, so that a short run does not miss one by chance.
-const SITUATIONS_MIN: [(Situation, usize, Theme); 9] = [
+const SITUATIONS_MIN: [(Situation, usize, Theme); 10] = [
     (Situation::Overlap, 2, Theme::Brief),
     (Situation::PowerCutInSync, 30, Theme::Brief),
     (Situation::ResizedAmidFaults, 20, Theme::Resized),
@@ -18,6 +18,7 @@ const SITUATIONS_MIN: [(Situation, usize, Theme); 9] = [
     (Situation::SecretMissing, 3, Theme::Pods),
     (Situation::PullRefused, 5, Theme::Pods),
     (Situation::MachineLost, 30, Theme::Pods),
+    (Situation::MachinesFull, 30, Theme::Pods),
     (Situation::WatchResumed, 3, Theme::Pods),
 ];
 

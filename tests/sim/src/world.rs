@@ -169,7 +169,7 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     let progress = Arc::new(Progress::default());
     let mut world = World::build(rng, plan.seed)?;
     if theme == Theme::Pods {
-        world.add_kubelets(files.path());
+        world.add_kubelets(files.path(), plan.seed);
     }
     world.add_clients(plan, Arc::clone(&recorder), Arc::clone(&progress));
     world.live(&faults, &recorder, &progress);
@@ -324,10 +324,12 @@ impl World<'_> {
     }
 
     /// Adds the machines for the pods of the first region, with their files in `dir`.
-    fn add_kubelets(&mut self, dir: &Path) {
+    fn add_kubelets(&mut self, dir: &Path, seed: u64) {
         for index in 0..pods::KUBELETS {
             let region = self.sites[0][0].machine.region.clone();
-            let kubelet = Arc::new(Kubelet::new(format!("m{index}"), region, GATEWAY, dir));
+            let mut kubelet = Kubelet::new(format!("m{index}"), region, GATEWAY, dir);
+            kubelet.pods_max = pods::pods_max(seed);
+            let kubelet = Arc::new(kubelet);
             self.kubelets.push(Arc::clone(&kubelet));
 
             self.sim.host(kubelet_host(index), move || {

@@ -62,15 +62,15 @@ impl Tenant {
     }
 
     /// Makes random changes until `is_healed`.
-    pub async fn work(&self, is_healed: impl Fn() -> bool) {
+    pub async fn work(&self, kubelets: &[Arc<Kubelet>], is_healed: impl Fn() -> bool) {
         for number in (1..).take_while(|_| !is_healed()) {
             // The rules hold whether or not a change is applied.
-            _ = self.change(number).await;
+            _ = self.change(number, kubelets).await;
             sleep((PAUSE_STEP * number).mul_f64(rand::random())).await;
         }
     }
 
-    async fn change(&self, number: u32) -> Result<(), Error> {
+    async fn change(&self, number: u32, kubelets: &[Arc<Kubelet>]) -> Result<(), Error> {
         let slot = SLOTS[rand::random_range(0..SLOTS.len())];
         if rand::random() {
             return self.change_secret(slot).await;
@@ -80,7 +80,11 @@ impl Tenant {
         let name = format!("pod-{number}");
         match self.pods().await?.get(rand::random_range(0..PODS_MAX)) {
             Some(pod) => self.delete_pod(pod).await,
-            None if rand::random() => self.create_pod(&name, slot, None).await,
+            None if rand::random() => {
+                // Half of these pods select one machine.
+                let machine = kubelets.get(rand::random_range(0..2 * kubelets.len()));
+                self.create_pod(&name, slot, machine.map(Arc::as_ref)).await
+            }
             None => self.change_secret_and_create_pod(&name, slot).await,
         }
     }
