@@ -6,6 +6,7 @@ use pi_proto::problem::{Capacity, ConnectionLimit, Kind, Problem, Rate, Regions,
 use pi_proto::status::Details;
 use pi_proto::{frame, reason};
 use pi_runtime::rate::Exceeded;
+use pi_types::terminal::escaped;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -27,7 +28,9 @@ pub(crate) fn too_large(limit: usize) -> Status {
 
 /// `region` is `None` when field 1 is absent or empty.
 pub(crate) fn unknown_region(region: Option<&str>, known: &str) -> Status {
-    match region.map(|region| region.chars().take(100).collect()) {
+    // The caller may print the error, so its control characters are escaped.
+    let shown = |region: &str| escaped(&String::from_iter(region.chars().take(100))).into_owned();
+    match region.map(shown) {
         None => invalid(
             "region",
             &format!("every request must name a region (protobuf field 1); available regions: {known}"),
@@ -100,4 +103,15 @@ pub(crate) fn broken_off(cause: &str, only_reads: bool) -> Status {
 
 pub(crate) fn in_region(region: &str, kind: Kind) -> Status {
     Problem::in_region(region, kind).into_details().build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_region_is_quoted_without_control_characters() {
+        let status = unknown_region(Some("a\u{1b}[2J\nb"), "eu");
+        assert!(status.message().contains(r#"unknown region "a^[[2J\nb";"#), "{status}");
+    }
 }
