@@ -106,10 +106,9 @@ impl<'a> Release<'a> {
         }
 
         let name = &self.region.name;
+        let values = self.values(gateway, &nodes, seal.as_ref())?;
         let cas = Rotated::Cas.in_files(&gateway.files, &output.dir)?;
         output.write(&format!("{name}/secrets.yaml"), &self.secrets_yaml(&secrets, &cas)?, Content::Key)?;
-
-        let values = self.values(gateway, &nodes, seal.as_ref())?;
         output.write(&format!("{name}/values.yaml"), &values, Content::Public)
     }
 

@@ -24,8 +24,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use jiff::Timestamp;
+use pi_types::terminal::escaped;
 use toml::{Table, toml};
 
 use super::secret::Secret;
@@ -111,7 +112,26 @@ fn format_times(nodes: &BTreeMap<u64, &Server>) -> Result<BTreeMap<u64, String>>
 }
 
 fn config_in_pod(server: &Server) -> Result<String> {
-    Ok(toml::to_string(&server.config_below(Path::new("/")))?)
+    let config = toml::to_string(&server.config_below(Path::new("/")))?;
+    check_for_yaml(&config)?;
+    Ok(config)
+}
+
+/// TOML leaves some characters unescaped that YAML forbids, or reads as the end of a line.
+fn check_for_yaml(config: &str) -> Result<()> {
+    let is_unreadable =
+        |c| matches!(c, '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}');
+    for line in config.lines() {
+        if let Some(found) = line.chars().find(|c| is_unreadable(*c)) {
+            bail!(
+                "the setting `{}` contains the character U+{:04X}, which Helm cannot read in values.yaml. \
+                 Remove that character from the cluster file",
+                escaped(line),
+                u32::from(found)
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Indents each line that is not empty by one level, and drops the final newline.
@@ -121,4 +141,19 @@ fn indented(text: &str) -> String {
         lines.push(if line.is_empty() { String::new() } else { format!("{INDENT}{line}") });
     }
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_character_that_ends_a_line_in_yaml_is_refused() {
+        let config = |text: &str| toml::to_string(&toml! { filter = (text) }).unwrap();
+        check_for_yaml(&config("caf\u{e9}\t\u{7}\n")).unwrap();
+        for (text, named) in [("a\u{85}b", "U+0085"), ("a\u{2028}b", "U+2028")] {
+            let error = check_for_yaml(&config(text)).unwrap_err().to_string();
+            assert!(error.contains("`filter = ") && error.contains(named), "{error}");
+        }
+    }
 }
