@@ -26,6 +26,7 @@ pub struct MemoryStore {
     group: JoinedGroup,
     /// Simulated disk usage, out of `u64::MAX` bytes.
     taken: AtomicU64,
+    records_read: Arc<AtomicU64>,
 }
 
 impl MemoryStore {
@@ -54,12 +55,19 @@ impl MemoryStore {
             id: self.id,
             group: self.group.get().into(),
             taken: AtomicU64::new(self.taken.load(Ordering::Relaxed)),
+            records_read: Arc::default(),
         }
     }
 
     /// Sets the free space that the store reports, to simulate a filling disk.
     pub fn fill(&self, free_bytes: u64) {
         self.taken.store(u64::MAX - free_bytes, Ordering::Relaxed);
+    }
+
+    /// How many records were read through `Store::snapshot_reader`. Tests compare costs by this
+    /// count, which does not depend on the machine's speed.
+    pub fn records_read(&self) -> u64 {
+        self.records_read.load(Ordering::Relaxed)
     }
 }
 
@@ -116,6 +124,26 @@ impl Read for View {
 
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fatal> {
         self.state.scan(from, to, visit)
+    }
+}
+
+/// A view that counts the records that are read from it.
+struct Counted {
+    view: View,
+    records_read: Arc<AtomicU64>,
+}
+
+impl Read for Counted {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal> {
+        self.records_read.fetch_add(1, Ordering::Relaxed);
+        self.view.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fatal> {
+        self.view.scan(from, to, &mut |key, value| {
+            self.records_read.fetch_add(1, Ordering::Relaxed);
+            visit(key, value)
+        })
     }
 }
 
@@ -249,7 +277,8 @@ impl Store for MemoryStore {
     }
 
     fn snapshot_reader(&self) -> io::Result<Box<dyn Read + Send + Sync>> {
-        Ok(Box::new(self.image.read().applied.clone()))
+        let view = self.image.read().applied.clone();
+        Ok(Box::new(Counted { view, records_read: Arc::clone(&self.records_read) }))
     }
 
     fn freeze(&self) -> io::Result<Box<dyn StateView>> {
