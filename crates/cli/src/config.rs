@@ -87,6 +87,16 @@ pub(crate) fn path(cx: &Context) -> Result<PathBuf> {
     }
 }
 
+/// Refuses the text of a file in `--config` or `PI_CONFIG`, before any message can show it.
+pub(crate) fn check_path(cx: &Context) -> Result {
+    let (source, path) = match (&cx.global.config, cx.var("PI_CONFIG")) {
+        (Some(path), _) => ("--config", path.as_path()),
+        (None, Some(path)) => ("PI_CONFIG", Path::new(path)),
+        (None, None) => return Ok(()),
+    };
+    pi_runtime::misplaced::check_path(path).map_err(|why| Failure::local(format!("{source}: {why}")))
+}
+
 /// Reads the configuration that this run uses, and returns it with its path.
 pub(crate) fn load_current(cx: &Context) -> Result<(ConfigFile, PathBuf)> {
     let path = path(cx)?;

@@ -14,8 +14,8 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use pi_client::secrets::Secret;
 use pi_client::settings::{Regions, Side, given};
-use pi_types::docker_config::{HUB, ImageName, are_all_personal, is_docker_hub, same_registry};
-use pi_types::{DEFAULT_SERVER, Namespace, RegionName};
+use pi_types::docker_config::{HUB, ImageName, Personal, are_all_personal, is_docker_hub, same_registry};
+use pi_types::{DEFAULT_SERVER, Namespace, RegionName, SecretName};
 use serde_json::{Map, Value, json};
 
 use crate::args::{Format, GlobalArgs, formats};
@@ -177,7 +177,7 @@ impl Inputs {
         let mut inputs = Inputs {
             regions,
             gateways: (has_chosen_servers && servers.len() > 1).then(|| servers.join(",")),
-            namespace: merged.namespace(),
+            namespace: merged.pull_namespace(),
             secrets: Vec::new(),
             registries: args.registries.clone(),
         };
@@ -192,14 +192,21 @@ impl Inputs {
         }
 
         if args.registries.is_empty() {
-            inputs.read_secrets(&Session::open(cx).await?).await?;
+            // The helper names the user's login secret, and so gets its personal logins.
+            let uses_helper = !matches!(args.puller, Puller::Kubelet | Puller::Kubernetes);
+            let mut named = Vec::new();
+            if uses_helper {
+                named = merged.pull_secrets()?;
+                named.extend(merged.login_secret()?);
+            }
+            inputs.read_secrets(&Session::open(cx).await?, &named).await?;
         }
         Ok(inputs)
     }
 
     /// Takes the registries from the first region's secrets, and warns of those that a later region
-    /// could not serve.
-    async fn read_secrets(&mut self, session: &Session) -> Result {
+    /// could not serve. Personal logins count only in the `named` secrets.
+    async fn read_secrets(&mut self, session: &Session, named: &[SecretName]) -> Result {
         let first = &self.regions[0];
         let namespace = &self.namespace;
         let filter = Filter { namespace: namespace.to_string(), ..Filter::default() };
@@ -219,7 +226,11 @@ impl Inputs {
             ));
         }
 
-        self.registries = self.secrets.iter().flat_map(|secret| secret.registries.clone()).collect();
+        let served = |secret: &Secret| {
+            let is_named = named.iter().any(|name| name.as_str() == secret.name);
+            if is_named { secret.registries.clone() } else { shared_registries(secret) }
+        };
+        self.registries = self.secrets.iter().flat_map(served).collect();
         if self.registries.is_empty() {
             return Err(Failure::local(format!(
                 "no registries found in the secrets of namespace {namespace} in region {first}. To create a \
@@ -230,11 +241,7 @@ impl Inputs {
 
         // A later region is a fallback only for the registries that it has a secret for.
         for region in &self.regions[1..] {
-            let there: Vec<String> = list(session.region(region))
-                .await?
-                .into_iter()
-                .flat_map(|secret| secret.registries)
-                .collect();
+            let there: Vec<String> = list(session.region(region)).await?.iter().flat_map(served).collect();
             for lacking in self
                 .registries
                 .iter()
@@ -293,6 +300,11 @@ impl Inputs {
         }
         (hosts, patterns)
     }
+}
+
+/// The registries of a secret whose logins are not personal.
+fn shared_registries(secret: &Secret) -> Vec<String> {
+    Personal::of(&secret.annotations).shared_among(&secret.registries)
 }
 
 /// Strips the scheme and path from a registry address. The host may contain wildcards.

@@ -94,7 +94,7 @@ pub fn main(args: ArgsOs) -> ExitCode {
             cx.global = cli.global;
             cx.dry_run = cli.dry_run;
             let run = |()| session::block_on(commands::run(cli.command, Cli::command, &cx));
-            cli.target.check(&cx).and_then(run)
+            config::check_path(&cx).and_then(|()| cli.target.check(&cx)).and_then(run)
         }
         Err(error) => match root::better_message(&error).or_else(|| root::meant_command(&error, &args)) {
             Some(text) => Err(Failure::usage(text)),

@@ -285,7 +285,10 @@ impl Config {
 /// The configuration's path: `PI_CONFIG`, or else `~/.pi/config`.
 pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
     if let Some(path) = var("PI_CONFIG") {
-        return Ok(PathBuf::from(path));
+        let path = PathBuf::from(path);
+        pi_runtime::misplaced::check_path(&path)
+            .map_err(|why| Unusable::configured(format!("PI_CONFIG: {why}")))?;
+        return Ok(path);
     }
     let home = var("HOME").ok_or_else(|| {
         Unusable::configured("cannot locate the configuration file: set HOME, or set PI_CONFIG to its path")

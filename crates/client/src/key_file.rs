@@ -12,8 +12,8 @@ use std::sync::Arc;
 use pi_auth::jwt::Signer;
 use pi_auth::{AccessKeyId, DeclaredName, Grant, PublicKey, SecretKey};
 use pi_runtime::files::{self, Existing};
-use pi_types::credential::{RawRestrictions, Scope};
-use pi_types::{ClusterName, PrincipalName};
+use pi_types::credential::{RawRestrictions, Role, Scope};
+use pi_types::{ClusterName, Namespace, PrincipalName};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -101,7 +101,7 @@ pub struct Connection {
     /// The CA certificates for verifying the gateway, as PEM. `None` means plaintext.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority_data: Option<String>,
-    /// The holder's default region.
+    /// The holder's default regions, separated by commas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
 }
@@ -279,10 +279,28 @@ impl KeyFile {
         declared.map_or_else(|| self.access_key.to_string(), |name| name.to_string())
     }
 
-    /// The holder's default namespace, if the credential is limited to one.
-    pub(crate) fn only_namespace(&self) -> Option<String> {
-        let Scope::Only(namespaces) = self.grant.restrictions()?.scope() else { return None };
-        if let [only] = namespaces.as_slice() { Some(only.to_string()) } else { None }
+    /// The holder's default namespace, if the credential is limited to some. A credential that can
+    /// write in several has none, because a change must not go to a guessed namespace.
+    pub(crate) fn default_namespace(&self) -> Option<Namespace> {
+        match self.namespaces() {
+            [only] => Some(only.clone()),
+            _ if self.grant.roles().allow(Role::Writer) => None,
+            _ => self.pull_namespace(),
+        }
+    }
+
+    /// The credential's first namespace, if it cannot use the namespace `default`.
+    pub(crate) fn pull_namespace(&self) -> Option<Namespace> {
+        let namespaces = self.namespaces();
+        namespaces.first().filter(|_| !namespaces.contains(&Namespace::default())).cloned()
+    }
+
+    /// The namespaces to which the credential is limited. Empty if it has no such list.
+    fn namespaces(&self) -> &[Namespace] {
+        match self.grant.restrictions().map(|restrictions| restrictions.scope()) {
+            Some(Scope::Only(namespaces)) => namespaces.as_slice(),
+            _ => &[],
+        }
     }
 
     /// A credential that signs tokens for `cluster`, or finds those of its issuer. It never runs
@@ -503,7 +521,7 @@ mod tests {
             let grant = Grant::for_tenant("acme".parse().unwrap(), "pull".parse().unwrap(), raw).unwrap();
             let text = KeyFile::generate("ci".parse().unwrap(), grant.clone()).unwrap().to_yaml().unwrap();
             let read = KeyFile::parse(&text).unwrap();
-            assert_eq!((&read.grant, read.only_namespace().as_deref()), (&grant, Some("no")));
+            assert_eq!((&read.grant, read.default_namespace()), (&grant, "no".parse().ok()));
             assert_eq!((!read.has_secret(), !text.contains("pisk_")), (is_public, is_public));
             assert!(text.contains("requires:"), "{}", *text);
         }

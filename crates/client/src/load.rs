@@ -82,7 +82,7 @@ fn from_key_file(file: KeyFile) -> Result<Model, String> {
     };
     let context = Context {
         cluster: connection.cluster_name.clone(),
-        namespace: file.only_namespace(),
+        namespace: file.default_namespace().map(|it| it.to_string()),
         region: connection.region.clone(),
         user: name.to_owned(),
         ..Context::default()
@@ -90,7 +90,7 @@ fn from_key_file(file: KeyFile) -> Result<Model, String> {
     let mut user = known(user(&file));
     user.set_keyless(file.keyless().clone());
 
-    let mut model = Model { is_key_file: true, ..Model::default() };
+    let mut model = Model { is_key_file: true, pull_namespace: file.pull_namespace(), ..Model::default() };
     put(&mut model.fields.clusters, &connection.cluster_name, known(cluster));
     put(&mut model.fields.contexts, name, known(context));
     put(&mut model.fields.users, name, user);

@@ -48,6 +48,8 @@ pub(crate) struct Model {
     pub ignored: Vec<String>,
     /// Whether the parsed text was a credential file, which `pi config` cannot edit.
     pub is_key_file: bool,
+    /// The namespace for plugins, if the parsed text was a credential file that excludes `default`.
+    pub pull_namespace: Option<pi_types::Namespace>,
     /// Whether login commands may run. They may not, unless the user has written or accepted them.
     pub allows_commands: bool,
 }

@@ -29,6 +29,8 @@ pub(crate) struct PrivateFile<'a> {
 impl<'a> PrivateFile<'a> {
     /// Reads the text, or returns `None` if the file does not exist.
     pub(crate) fn read(path: &'a Path, what: &'static str) -> Result<Option<Self>, String> {
+        pi_runtime::misplaced::check_path(path).map_err(|why| why.to_string())?;
+
         let shown = path.display();
         let failed = |cause| format!("error reading {shown}: {}", plain(&cause));
         let file = match std::fs::File::open(path) {

@@ -74,6 +74,8 @@ pub struct Settings {
     /// The name of the chosen context, or empty.
     context: String,
     namespace: Option<Namespace>,
+    /// The namespace for plugins if none is set, from a credential file.
+    pull_namespace: Option<Namespace>,
     pull_secrets: Option<String>,
     login_secret: Option<String>,
     timeout: Option<Duration>,
@@ -143,6 +145,7 @@ impl Settings {
             cluster_name: option_or_env(&options.cluster_name, "PI_CLUSTER_NAME").or(cluster.cluster_name),
             entry,
             namespace: namespace.map(|text| parse("namespace", &text)).transpose()?,
+            pull_namespace: model.pull_namespace.clone(),
             identity: Identity::choose(options, var, configured)?,
             regions: chosen_regions(options, var, &context, &user)?,
             configured_regions: context.region.or_else(|| user.region.clone()),
@@ -320,6 +323,12 @@ impl Settings {
     /// The namespace to act in.
     pub fn namespace(&self) -> Namespace {
         self.namespace.clone().unwrap_or_default()
+    }
+
+    /// The namespace that plugins search. If none is set, and a credential file excludes `default`,
+    /// it is the credential's first one.
+    pub fn pull_namespace(&self) -> Namespace {
+        self.namespace.as_ref().or(self.pull_namespace.as_ref()).cloned().unwrap_or_default()
     }
 
     /// The secrets that plugins search for credentials. Empty means the whole namespace.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{ConfigFile, config};
+use pi_runtime::misplaced::check_path;
 
 use crate::{Fault, warn};
 
@@ -61,9 +62,12 @@ impl Arguments {
     /// Merges the options with the environment and the configuration.
     pub(crate) fn settings(&self) -> Result<Settings, Fault> {
         let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        if let Some(path) = &self.config {
+            check_path(path).map_err(|why| Fault::other(format!("--config: {why}")))?;
+        }
         let path = match self.config.clone().map_or_else(|| config::path(&var), Ok) {
             // Without HOME the file has no path, but environment variables can replace it.
-            Err(_) if var("PI_SERVER").is_some() => {
+            Err(_) if var("PI_SERVER").is_some() && var("PI_CONFIG").is_none() => {
                 let settings = ConfigFile::default().settings(&self.options, &var, Side::Tenant)?;
                 settings.check().map_err(|_| Fault::Other(missing_settings(&settings)))?;
                 return Ok(settings);

@@ -75,6 +75,7 @@ mod tests {
             region: script.to_owned(),
             namespace: String::new(),
             secret: String::new(),
+            entries: Vec::new(),
             entry: String::new(),
             reason: String::new(),
         })

@@ -15,8 +15,9 @@ pub(crate) fn is_wanted() -> bool {
     std::env::var_os("PI_EXPLAIN").is_some_and(|value| value == "json")
 }
 
-/// Explains a credential, without its password.
-pub(crate) fn login(found: &ImageLogin) {
+/// Explains a credential, without its password. `other_login` describes a login for another path
+/// of the registry, which the caller cannot get.
+pub(crate) fn login(found: &ImageLogin, other_login: Option<String>) {
     if is_wanted() {
         let ImageLogin { region, namespace, secret, entry, reason, expire_time_ms, .. } = found;
         let explanation = json!({
@@ -26,6 +27,7 @@ pub(crate) fn login(found: &ImageLogin) {
             "entry": entry,
             "reason": reason,
             "expireTimeMs": expire_time_ms,
+            "otherLogin": other_login,
         });
         errln!("{explanation}");
     }

@@ -66,7 +66,7 @@ fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&Imag
         (Err(Fault::NoCredential(_)), Some(found)) => {
             Some(format!("region {name} has no login for {}. {}", found.entry, compare(found)))
         }
-        (Ok(login), Some(found)) if is_same(&login, found) => None,
+        (Ok(login), Some(found)) if login.is_same_login(found) => None,
         (Ok(login), Some(found)) if is_own(found) => {
             warn(format_args!(
                 "region {name} has another login, from secret {}, because `docker login` stores only in the \
@@ -91,10 +91,6 @@ fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&Imag
             Some(format!("region {name} has another login, from secret {}. {}", login.secret, compare(found)))
         }
     }
-}
-
-fn is_same(one: &ImageLogin, other: &ImageLogin) -> bool {
-    one.username == other.username && one.password.expose() == other.password.expose()
 }
 
 /// Whether both logins are unexpired tokens with the same username.

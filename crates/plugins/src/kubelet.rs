@@ -101,7 +101,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
 
     let regions = Regions::of(&settings, Wait::Full).await?;
     let found = match failover::find(&regions, &image).await.and_then(usable) {
-        Ok(found) => Some(found).inspect(explain::login),
+        Ok(found) => Some(found).inspect(|found| explain::login(found, None)),
         // The plugin succeeds with an empty response, because the image may be public.
         Err(Fault::NoCredential(why)) => {
             explain::missing(&why, &regions).await;

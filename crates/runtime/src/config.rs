@@ -13,6 +13,8 @@ use serde::de::DeserializeOwned;
 use serde_path_to_error::Segment;
 use toml::{Table, Value};
 
+use crate::misplaced::{TextAsPath, check_path};
+
 pub use problems::{Problem, Problems};
 use problems::{REPORTED_MAX, within};
 
@@ -62,6 +64,9 @@ pub enum Error {
     /// The file cannot be read.
     #[error("cannot read {0}: {1}")]
     Unreadable(PathBuf, std::io::Error),
+    /// The file's path is the text of a file.
+    #[error("--config: {0}")]
+    TextAsPath(TextAsPath),
     /// The file is not TOML. Lines count from 1.
     #[error("{0}: line {1}: {2}")]
     Syntax(PathBuf, usize, String),
@@ -80,6 +85,8 @@ pub fn load<T: Settings>(
     env_prefix: &str,
     overrides: &[(String, String)],
 ) -> Result<T, Error> {
+    path.map(check_path).transpose().map_err(Error::TextAsPath)?;
+
     // A variable that is not Unicode cannot be one of ours.
     let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
     let read =

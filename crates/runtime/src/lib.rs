@@ -24,6 +24,7 @@ mod directory;
 pub mod files;
 pub mod git;
 pub mod host;
+pub mod misplaced;
 pub mod notify;
 pub mod partial;
 pub mod permits;

@@ -21,6 +21,8 @@ pub const UNNAMED_ENTRY: &str = "entry";
 pub const MATCHES_NO_IMAGE: &str = "matches no image";
 /// From a node: a write has removed the expiry date of the registry that follows.
 pub const REMOVED_DATE: &str = "the expiry date of the login for";
+/// From a node: starts the reason for its choice of a login, if no other secret matches the image.
+pub const ONLY_MATCH: &str = "it is the only matching login";
 /// From a gateway: its contacts, which this setting lists, are outside the region.
 pub const CONTACTS_SETTING: &str = "`seeds`";
 /// From a gateway: it cannot resolve the names of the region's nodes.

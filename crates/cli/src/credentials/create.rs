@@ -8,10 +8,11 @@ use clap::Args;
 use futures::future::OptionFuture;
 use pi_auth::{Grant, NodeName, Roles, oidc};
 use pi_client::admin::{self, create_credential_request::Grant as WireGrant};
-use pi_client::settings::Authority;
+use pi_client::settings::{Authority, Regions, Side};
 use pi_client::{CallOptions, Client, Connection, Error, KeyFile};
+use pi_types::credential::Role;
 use pi_types::terminal::shell_word;
-use pi_types::{PrincipalName, TenantId};
+use pi_types::{PrincipalName, RegionName, TenantId};
 
 use super::restrictions::RestrictionArgs;
 use super::tenants::NewTenant;
@@ -98,7 +99,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     // A user's file also gets the connection settings, so that it works with `--config` alone.
     if args.resume.is_none() && args.set_credentials.is_none() && !matches!(new.grant, Grant::Kubelet { .. })
     {
-        let connection = connection(&session).await?;
+        let connection = connection(&session, &new.grant).await?;
         if connection.region.is_none() && (args.output.is_some() || cx.prints_to_file()) {
             cx.note(
                 "note: the credential file has no default region, so commands that use it need -r REGION",
@@ -259,7 +260,7 @@ async fn open_for(new: &KeyFile, user: Option<&str>, cx: &Context) -> Result<Ses
 }
 
 /// Returns this session's connection settings, to be stored in the key file for its holder.
-pub(super) async fn connection(session: &Session) -> Result<Connection> {
+pub(super) async fn connection(session: &Session, grant: &Grant) -> Result<Connection> {
     let pem = match session.settings.authority()? {
         Authority::None => None,
         Authority::File(file) => {
@@ -278,14 +279,34 @@ pub(super) async fn connection(session: &Session) -> Result<Connection> {
         }
     }
 
-    // The holder's default region is that of `-r`, or else the cluster's only region.
-    let only = if let [only] = session.targets.regions.as_slice() { Some(only.as_str()) } else { None };
     Ok(Connection {
         server: session.settings.endpoints()?.join(","),
         cluster_name,
         certificate_authority_data: pem.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
-        region: only.map(str::to_owned),
+        region: default_regions(session, grant),
     })
+}
+
+/// The default regions of a credential's holder, in the order in which a plugin asks them. `pi` acts
+/// in every listed region, so a credential that can change something gets no list of several.
+fn default_regions(session: &Session, grant: &Grant) -> Option<String> {
+    let mut regions = session.targets.regions.clone();
+    let can_change = [Role::Writer, Role::Manager].into_iter().any(|role| grant.roles().allow(role));
+    if regions.len() > 1 && (can_change || grant.tenant().is_none()) {
+        return None;
+    }
+
+    // The gateway's order is alphabetical. Those of `-r` or of the creator's context come first.
+    let mut cx = session.cx.clone();
+    cx.global.all_regions = false;
+    let settings = config::settings(Side::Operator, &cx).ok();
+    let preferred = match settings.as_ref().and_then(|settings| settings.regions().ok()) {
+        Some(Regions::One(region)) => std::slice::from_ref(region),
+        Some(Regions::Several(regions)) => regions.as_slice(),
+        Some(Regions::All) | None => &[],
+    };
+    regions.sort_by_key(|region| preferred.iter().position(|it| it == region).unwrap_or(usize::MAX));
+    Some(Vec::from_iter(regions.iter().map(RegionName::as_str)).join(","))
 }
 
 /// Registers the credential with all regions. `is_printed`: its keys will go to standard output.

@@ -24,14 +24,14 @@ pub(super) async fn run(name: &CredentialName, cx: &Context) -> Result {
         )));
     };
 
-    // If only one region has the credential, that region becomes the file's default.
+    // Only the regions that have the credential can become the file's default.
     let with_it =
         answers.iter().filter(|(_, all)| all.iter().any(|it| it.access_key_id == stored.access_key_id));
     session.targets.regions = with_it.map(|(region, _)| region.clone()).collect();
 
     let mut file = KeyFile::generate(principal, grant)?;
     file.access_key = access_key;
-    file.connection = Some(create::connection(&session).await?);
+    file.connection = Some(create::connection(&session, &file.grant).await?);
     cx.print(file.to_yaml()?.as_bytes());
     Ok(())
 }

@@ -36,6 +36,9 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 struct Check {
     check: String,
     ok: bool,
+    /// The row passes, but no registry has accepted its login.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    untested: bool,
     /// The finding, or the problem and how to fix it.
     detail: String,
     /// The secret that the registry or image gets.
@@ -49,7 +52,19 @@ impl Check {
     }
 
     fn passed(check: &str, detail: impl ToString) -> Check {
-        Check { check: check.to_owned(), ok: true, detail: detail.to_string(), secret: None }
+        Check { check: check.to_owned(), ok: true, untested: false, detail: detail.to_string(), secret: None }
+    }
+
+    fn untested(check: &str, why: impl ToString) -> Check {
+        Check { untested: true, ..Check::passed(check, why) }
+    }
+
+    fn result(&self) -> &'static str {
+        match (self.ok, self.untested) {
+            (false, _) => "FAILED",
+            (true, true) => "not tested",
+            (true, false) => "ok",
+        }
     }
 
     fn failed(check: &str, why: impl ToString) -> Check {
@@ -77,7 +92,7 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     } else {
         let table = Table::new(&checks)
             .column("CHECK", |row| &row.check)
-            .column("RESULT", |row| if row.ok { "ok" } else { "FAILED" })
+            .column("RESULT", |row| row.result())
             .column("DETAIL", |row| &row.detail);
         cx.print(table.render());
     }

@@ -52,7 +52,7 @@ pub(super) async fn configuration(file: &Path, args: &IntegrateArgs, cx: &Contex
 async fn all_registries(region: &RegionName, cx: &Context) -> Result<Vec<String>> {
     let listed = Session::open(cx).await?.region(region).list(Kind::Secret, &Filter::default()).await?;
     let secrets = listed.iter().filter_map(Resource::as_secret);
-    Ok(secrets.flat_map(|secret| secret.registries.clone()).collect())
+    Ok(secrets.flat_map(super::shared_registries).collect())
 }
 
 impl Pods {

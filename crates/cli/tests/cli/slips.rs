@@ -261,14 +261,16 @@ fn all_regions_is_refused_before_a_region_and_in_a_deletion_with_a_region() {
 }
 
 #[test]
-fn an_export_warns_only_if_the_annotation_names_a_personal_login() {
+fn an_export_to_kubernetes_leaves_out_a_secret_with_only_personal_logins() {
     let home = home();
-    let export = |marked: &str| {
-        home.run(&format!("secret update db --annotation secrets.pi/personal-logins={marked}"))
-            .prints("secret/db updated\n");
-        home.run("secret get db --reveal -o kubernetes")
+    let export = |marked: &str, name: &str| {
+        home.run(&format!("secret update db --annotation secrets.pi/personal-logins={marked}")).succeeded();
+        home.run(&format!("get secrets{name} --reveal -o kubernetes"))
     };
 
-    export("r.io").reports("personal login for r.io.");
-    assert_eq!(export("").err, "");
+    export("r.io", " db").fails(Exit::Error, "secret db is left out, because it has only personal logins");
+    assert!(!export("r.io", "").reports("secret db is left out").succeeded().contains("name: db"));
+
+    let shared = export("", " db");
+    assert!(shared.err.is_empty() && shared.out.contains(".dockerconfigjson"), "{shared:#?}");
 }

@@ -116,7 +116,13 @@ impl Config {
             preferences: self.preferences,
             users: applied(users, self.users.iter().map(|entry| (&entry.name, &entry.user))),
         };
-        Model { fields, unknown: base.unknown.clone(), ignored: base.ignored.clone(), ..*base }
+        Model {
+            fields,
+            unknown: base.unknown.clone(),
+            ignored: base.ignored.clone(),
+            pull_namespace: base.pull_namespace.clone(),
+            ..*base
+        }
     }
 }
 

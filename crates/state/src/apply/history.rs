@@ -378,10 +378,9 @@ fn versions_max(tenant: &Tenant) -> u32 {
 
 /// The annotations of a secret after a rollback; `None` if `earlier` lists no personal logins.
 ///
-/// A *personal login* is one that `docker login` stored for a registry that another secret already
-/// served. The annotation `PERSONAL_LOGINS` lists those registries, so that such a login is chosen
-/// last for a pull. This adds `earlier`'s list to `current`'s. Otherwise a restored personal login
-/// could be chosen for all users.
+/// A *personal login* is one that `docker login` has added. The annotation `PERSONAL_LOGINS` lists
+/// their registries, so that other users' pulls do not get them. This adds `earlier`'s list to
+/// `current`'s. Otherwise a restored personal login would be served to all users.
 fn with_personal_logins(
     current: &Annotations,
     earlier: &Annotations,

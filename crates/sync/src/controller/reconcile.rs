@@ -265,7 +265,6 @@ impl Job<'_> {
         let step = self.controller.cache.borrow_mut().with_facts(namespace, |cache, facts| {
             if let Some(observed) = observed {
                 plan.infer_group(observed, cache.secrets_in(namespace), facts);
-                facts.note(observed);
             }
             match (&original, observed) {
                 (Some(original), observed) => plan.step(original, observed.map(Rc::as_ref), facts),
@@ -450,7 +449,7 @@ impl Job<'_> {
         })
     }
 
-    /// Forgets the deleted and the personal copies that no account names any more.
+    /// Forgets the deleted copies that no account names any more.
     fn forget_unnamed_copies(&self) {
         let namespace = &self.key.namespace;
         let scope = self.controller.scope_of(namespace);
@@ -460,9 +459,7 @@ impl Job<'_> {
                     || cache.account(namespace, account).is_some_and(|it| it.pull_secrets.contains(copy))
             };
             let accounts = &self.controller.options.service_accounts;
-            for copies in [&mut facts.deleted, &mut facts.personal] {
-                copies.retain(|copy| accounts.iter().any(|account| may_name(account.as_str(), copy)));
-            }
+            facts.deleted.retain(|copy| accounts.iter().any(|account| may_name(account.as_str(), copy)));
             if facts.deleted.is_empty() {
                 facts.former_sources.clear();
             }

@@ -186,7 +186,7 @@ impl Plan<'_> {
         let latest = now.saturating_add_unsigned(self.keep_names_for.as_secs());
         let expiry = if self.is_selected { Some(expiry.unwrap_or(latest).min(latest)) } else { expiry };
 
-        let is_personal = self.listing.personal.contains(name) || facts.personal.contains(name);
+        let is_personal = self.listing.personal.contains(name);
         match expiry {
             _ if self.wants(name) => Disposition::Stays,
             None if !self.may_remove(name, facts) => Disposition::Stays,

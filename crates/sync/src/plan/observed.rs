@@ -2,8 +2,7 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
-use pi_types::docker_config::{Logins, PERSONAL_LOGINS, Summary, are_all_personal, drop_revealing};
-use pi_types::limits::PAYLOAD_BYTES_MAX;
+use pi_types::docker_config::{PERSONAL_LOGINS, Summary, are_all_personal, drop_revealing};
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -24,9 +23,9 @@ pub(crate) struct Observed {
     pub uid: String,
     pub version: String,
     pub is_pull_secret: bool,
-    /// Whether it is a copy of a [personal](super::is_personal) secret, which may be gone from Pi.
+    /// Whether it has only personal logins. Syncs up to 0.14.0 wrote such copies, and `--keep`
+    /// preserves one whose secret is gone from Pi.
     pub(super) is_personal: bool,
-    pub(super) logins: Vec<Login>,
     pub(super) is_immutable: bool,
     /// The Secret has been deleted, and a finalizer still holds it.
     pub(super) is_deleted: bool,
@@ -44,13 +43,6 @@ pub(crate) struct Observed {
     removed_marks: Map,
 }
 
-/// A login of a Secret, without its password.
-#[derive(Debug, Clone)]
-pub(super) struct Login {
-    pub registry: String,
-    pub username: String,
-}
-
 impl From<Secret> for Observed {
     fn from(secret: Secret) -> Observed {
         let payload = secret.data.and_then(|mut data| data.remove(PAYLOAD_KEY));
@@ -61,7 +53,6 @@ impl From<Secret> for Observed {
         let revealing = take_revealing(&mut annotations, bytes);
         let is_of_sync = |entry: &ManagedFieldsEntry| is_of(entry, MANAGER) || is_of(entry, MANAGER_OF_0_2);
 
-        let logins = logins_of(bytes);
         let is_personal = annotations.contains_key(PERSONAL_LOGINS)
             && are_all_personal(Summary::of(bytes).registries(), &annotations);
 
@@ -71,7 +62,6 @@ impl From<Secret> for Observed {
             version: metadata.resource_version.unwrap_or_default(),
             is_pull_secret: secret.type_.as_deref() == Some(SECRET_TYPE),
             is_personal,
-            logins,
             is_immutable: secret.immutable == Some(true),
             is_deleted: metadata.deletion_timestamp.is_some(),
             finalizers: metadata.finalizers.unwrap_or_default(),
@@ -87,13 +77,6 @@ impl From<Secret> for Observed {
             removed_marks: Map::new(),
         }
     }
-}
-
-/// A watch may cover every pull secret of the cluster, so this skips payloads too large for a copy.
-fn logins_of(payload: &[u8]) -> Vec<Login> {
-    let parsed = (payload.len() <= PAYLOAD_BYTES_MAX).then(|| Logins::parse(payload));
-    let logins = parsed.and_then(Result::ok).unwrap_or_default();
-    logins.iter().map(|login| Login { registry: login.shown(), username: login.username }).collect()
 }
 
 /// Removes the annotations that contain a password, and returns their keys.

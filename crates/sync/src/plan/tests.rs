@@ -507,10 +507,6 @@ fn the_name_of_a_personal_copy_leaves_immediately() {
     let mut personal = first();
     personal.listing.personal.insert("a".to_owned());
     assert_eq!(expired(personal.plan(), "", &[], &Facts::default()), Some((false, Value::Null)));
-
-    let mut facts = Facts::default();
-    facts.note(&copy_of(&with_logins("alice@r.test", "r.test")));
-    assert_eq!(expired(region("g1", &[]).plan(), "", &[], &facts), Some((false, Value::Null)));
 }
 
 /// The secret `a` with logins such as `bob@r.test`, of which those for `personal` are personal.
@@ -531,31 +527,23 @@ fn copy_of(original: &Original) -> Observed {
 }
 
 #[test]
-fn a_copy_never_gains_a_personal_login_and_keeps_one_that_it_has() {
+fn a_copy_never_gains_a_personal_login_and_loses_one_that_it_has() {
     let region = first();
-    let shared = |logins: &str, personal: &str, copy: Option<&Observed>| {
-        let part = region.plan().shareable(Rc::new(with_logins(logins, personal)), copy)?;
+    let shared = |logins: &str, copy: Option<&Observed>, keep: bool| {
+        let part =
+            Plan { keep, ..region.plan() }.shareable(Rc::new(with_logins(logins, "r.test,s.test")), copy)?;
+        assert!(!part.metadata.annotations.contains_key(PERSONAL_LOGINS));
         let logins = Logins::parse(&part.payload).unwrap();
-        let marks = part.metadata.annotations.get(PERSONAL_LOGINS).cloned().unwrap_or_default();
-        Some(format!("{} [{marks}]", Vec::from_iter(logins.iter().map(|it| it.address)).join(" ")))
+        Some(Vec::from_iter(logins.iter().map(|it| it.address)).join(" "))
     };
     let all = "alice@r.test alice@https://R.test/v2/ alice@s.test alice@other.test";
-    let part_for = |copy: &Observed| shared(all, "r.test,s.test", Some(copy)).unwrap();
-    assert_eq!(shared(all, "r.test,s.test", None).unwrap(), "other.test []");
+    let copy = copy_of(&with_logins("alice@s.test", "s.test"));
 
-    let plain = copy_of(&with_logins("alice@other.test", ""));
-    assert_eq!(part_for(&plain), "other.test []");
-    assert_eq!(shared("alice@r.test", "r.test", Some(&plain)), None, "after a logout from other.test");
-    assert_eq!(part_for(&copy_of(&with_logins("bot@s.test", ""))), "other.test []");
+    for (copy, keep) in [(None, false), (None, true), (Some(&copy), false), (Some(&copy), true)] {
+        assert_eq!(shared(all, copy, keep).unwrap(), "other.test");
 
-    for (login, personal) in [("alice@s.test", "s.test"), ("alice@s.test", ""), ("former@s.test", "s.test")] {
-        let mut copy = copy_of(&with_logins(login, personal));
-        assert_eq!(part_for(&copy), "s.test other.test [s.test]");
-
-        // Without the sync's labels, the Secret is not a copy, so adopting it adds no personal
-        // login.
-        copy.labels.clear();
-        assert_eq!(part_for(&copy), "other.test []");
+        let kept_empty = (copy.is_some() && keep).then(String::new);
+        assert_eq!(shared("alice@s.test", copy, keep), kept_empty);
     }
 }
 

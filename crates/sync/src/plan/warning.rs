@@ -4,8 +4,8 @@
 //! They raise no alert, because another sync may own them, or the operator may want them.
 
 use pi_client::secrets::Secret as PiSecret;
+use pi_types::docker_config::Personal;
 
-use super::personal::is_marked;
 use super::{Observed, Original, Owner, Ownership, Plan, REGION, Step, TENANT};
 
 impl Owner {
@@ -37,9 +37,7 @@ impl Plan<'_> {
             (Step::Nothing, None, Some(observed)) => {
                 self.owner.left_behind(self.namespace, observed, &self.why_not_updated(observed))
             }
-            (Step::Nothing | Step::Write(_), ..) if self.is_selected => {
-                self.personal_logins(listed?, original)
-            }
+            (Step::Nothing | Step::Write(_), ..) if self.is_selected => personal_logins(listed?),
             _ => None,
         }
     }
@@ -49,32 +47,15 @@ impl Plan<'_> {
             Ownership::OtherSync => format!("it was synced from {}", observed.origin()),
             Ownership::User => "it is a duplicate of another copy".to_owned(),
             _ if !self.is_selected => "its namespace does not match --namespace-selector".to_owned(),
-            _ if self.listing.personal.contains(&observed.name) => {
-                "its secret has only personal logins, and --keep is set".to_owned()
-            }
             _ => "its secret is not in Pi, and --keep is set".to_owned(),
         }
     }
+}
 
-    /// Names the personal logins of `secret` that its copy has, and those that the copy lacks.
-    fn personal_logins(&self, secret: &PiSecret, copied: Option<&Original>) -> Option<String> {
-        let personal =
-            secret.registries.iter().map(String::as_str).filter(|it| is_marked(&secret.annotations, it));
-        let (kept, left_out): (Vec<&str>, Vec<&str>) = personal
-            .partition(|registry| copied.is_some_and(|it| is_marked(&it.metadata.annotations, registry)));
-
-        let mut sentences = Vec::new();
-        if !left_out.is_empty() {
-            sentences.push(format!("the personal login for {} is not copied", left_out.join(", ")));
-        }
-        if !kept.is_empty() {
-            sentences.push(format!(
-                "this copy has a user's personal login for {}, which every pod in the namespace can read. If no \
-                 pod needs that login: `{}`",
-                kept.join(", "),
-                self.delete_command(&secret.name)
-            ));
-        }
-        (!sentences.is_empty()).then(|| sentences.join("; "))
-    }
+/// Names the personal logins of `secret`, which its copy lacks.
+fn personal_logins(secret: &PiSecret) -> Option<String> {
+    let personal = Personal::of(&secret.annotations);
+    let left_out =
+        Vec::from_iter(secret.registries.iter().map(String::as_str).filter(|it| personal.contains(it)));
+    (!left_out.is_empty()).then(|| format!("the personal login for {} is not copied", left_out.join(", ")))
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::address::{Address, Closeness, ParsedImage, is_account_token};
 use super::choice::{Age, Rank};
 use super::image::ImageName;
+use super::personal::Personal;
 use super::summary::{self, Summary};
 use crate::SecretName;
 use crate::limits::SECRET_REGISTRIES_MAX;
@@ -32,9 +33,9 @@ struct Listing {
 
 impl Catalog {
     /// Adds or replaces a secret. `age` is its creation time and name. `summary` lists its
-    /// registries.
+    /// registries, of which those in `left_out` do not count.
     /// Compatibility with 0.1.0: its secrets have no summary.
-    pub fn insert(&mut self, age: Age, summary: Option<&Summary>) {
+    pub fn insert(&mut self, age: Age, summary: Option<&Summary>, left_out: &Personal) {
         self.remove(&age.name);
 
         let registries = summary.map(Summary::registries).unwrap_or_default();
@@ -43,7 +44,7 @@ impl Catalog {
         }
 
         // Compatibility with 0.6.0: its summaries can list account tokens.
-        let registries = registries.iter().filter(|key| !is_account_token(key));
+        let registries = registries.iter().filter(|key| !is_account_token(key) && !left_out.contains(key));
         let addresses: Vec<Address> = registries.filter_map(|key| Address::parse(key)).collect();
         for address in &addresses {
             self.by_address.entry(address.clone()).or_default().insert(age.clone());
@@ -121,9 +122,7 @@ impl Catalog {
             let older = &age.min(&other).name;
             return Some(format!(
                 "secret \"{}\" also has a login for {key}. Docker and the kubelet plugin use the older \
-                 secret, \"{older}\". To switch, update that secret's login. A date from --expires changes no \
-                 pull: they skip a login only if its token contains an expiry time that has passed, or if a \
-                 user stored it for personal use with `docker login`",
+                 secret, \"{older}\", unless its login has expired. To switch, update that secret's login",
                 other.name
             ));
         }

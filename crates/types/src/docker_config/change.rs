@@ -1,7 +1,7 @@
 //! Compares a new payload with the one that it replaces, for the warnings about a rotation.
 
 use super::address::Address;
-use super::choice::is_personal;
+use super::personal::Personal;
 use super::{read, summary};
 use crate::document::Text;
 
@@ -61,8 +61,8 @@ impl PayloadChange {
         let (kept, mut changed): (Vec<_>, Vec<_>) =
             Login::all_of(new).into_iter().partition(|new| old.iter().any(|old| old.equals(new)));
 
-        let is_personal = is_personal(personal);
-        changed.retain(|new| !is_personal(&new.shown));
+        let personal = Personal::parse(personal);
+        changed.retain(|new| !personal.contains(&new.shown));
 
         old.retain(|old| {
             let is_kept = kept.iter().any(|kept| kept.shown == old.shown);

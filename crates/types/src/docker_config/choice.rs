@@ -4,28 +4,24 @@
 //!
 //! 1. a password before an identity token, if the client names an image, as kubelets do;
 //! 2. a credential that has not expired;
-//! 3. any other credential before a personal login (one that `docker login` added for a registry
-//!    that another secret already served), unless the request names its secrets;
-//! 4. a path that ends at a `/` of the image before a mere prefix, and then the longer path;
-//! 5. an exact host before a pattern;
+//! 3. a path that ends at a `/` of the image before a mere prefix, and then the longer path;
+//! 4. an exact host before a pattern;
+//! 5. a login whose date (`--expires`) has not passed. A date may be a mere reminder, so it decides
+//!    only between logins that match equally well;
 //! 6. the older secret;
 //! 7. within one secret: the entry that spells the host as the image does, then the first one.
 //!
 //! This file ranks the entries of a payload. [`super::Catalog`] finds the secrets to decrypt.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use super::address::{Address, Closeness, ParsedImage};
 use super::image::ImageName;
+use super::personal::Personal;
 use super::read::{self, RawEntry};
-use super::{IDENTITY_TOKEN_USER, PERSONAL_LOGINS, expiry, go_url, summary};
+use super::{IDENTITY_TOKEN_USER, expiry, go_url, summary};
 use crate::SecretName;
 use crate::document::Text;
-use crate::limits::PAYLOAD_BYTES_MAX;
-
-/// No payload has more entries with a login.
-const ENTRIES_MAX: usize = PAYLOAD_BYTES_MAX / r#""a":{"auth":"YTo"}"#.len();
 
 /// A secret's place among the secrets of its namespace. Older secrets sort first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,18 +35,18 @@ pub struct Age {
 /// How well a secret's credential suits an image. The greatest rank is chosen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
-    // In the order of the rule above: `is_usable` is step 1, `is_current` 2 and `is_shared` 3.
+    // In the order of the rule above.
     is_usable: bool,
     is_current: bool,
-    is_shared: bool,
     closeness: Closeness,
+    is_before_date: bool,
     age: Reverse<Age>,
 }
 
 impl Rank {
     /// The rank of an unexpired password. No entry that matches this closely can exceed it.
     pub(super) const fn at_best(closeness: Closeness, age: Age) -> Self {
-        Self { is_usable: true, is_current: true, is_shared: true, closeness, age: Reverse(age) }
+        Self { is_usable: true, is_current: true, closeness, is_before_date: true, age: Reverse(age) }
     }
 
     /// The secret that has this rank.
@@ -72,8 +68,6 @@ impl Rank {
             format!("{other} has an identity token, which kubelets cannot use")
         } else if self.is_current != lower.is_current {
             format!("the login of {other} has expired")
-        } else if self.is_shared != lower.is_shared {
-            format!("{other} has a personal login")
         } else if ours.path_bytes.is_some() && theirs.prefix_bytes > 0 {
             format!(
                 "the registry path in {other} matches only part of a path segment, as \"/team\" matches \
@@ -85,6 +79,8 @@ impl Rank {
             format!("the chosen secret has a more specific registry path than {other}")
         } else if ours.is_exact_host != theirs.is_exact_host {
             format!("the chosen secret has the exact registry host, but {other} has only a wildcard")
+        } else if self.is_before_date != lower.is_before_date {
+            format!("the expiry date of the login in {other} has passed")
         } else {
             format!("it is older than {other}")
         }
@@ -106,9 +102,15 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// The best entry of `payload` for `image`. `None` if no entry covers the image, or if the
-    /// payload is malformed.
-    pub fn of(payload: &[u8], age: &Age, image: &ImageName, now_ms: i64) -> Option<Self> {
+    /// The best entry of `payload` for `image`, among those that are not `left_out`. `None` if no
+    /// such entry covers the image, or if the payload is malformed.
+    pub fn of(
+        payload: &[u8],
+        left_out: &Personal,
+        age: &Age,
+        image: &ImageName,
+        now_ms: i64,
+    ) -> Option<Self> {
         let target = ParsedImage::of(image);
         let entries = read::registry_entries(payload).ok()?;
         let offer = |entry: &RawEntry| {
@@ -118,13 +120,13 @@ impl Offer {
                 return None;
             }
 
-            let (username, password) = entry.login()?;
+            let (username, password) = entry.login().filter(|_| !left_out.contains(&entry.key))?;
             let expire_time_ms = expiry::of(password);
             let rank = Rank {
                 is_usable: image.is_registry() || username != IDENTITY_TOKEN_USER,
                 is_current: expire_time_ms.is_none_or(|time| time > now_ms),
-                is_shared: true,
                 closeness,
+                is_before_date: entry.date_ms.is_none_or(|date| date > now_ms),
                 age: Reverse(age.clone()),
             };
             Some(Self {
@@ -143,32 +145,6 @@ impl Offer {
             .max_by(|(a, a_likeness), (b, b_likeness)| (&a.rank, a_likeness).cmp(&(&b.rank, b_likeness)));
         best.map(|(offer, _)| offer)
     }
-
-    /// Ranks the offer after all others if `personal`, the value of [`super::PERSONAL_LOGINS`],
-    /// lists its registry. One user's login then never replaces the credential of all others.
-    #[must_use]
-    pub fn deferring(mut self, personal: &str) -> Self {
-        self.rank.is_shared = !self.registry.as_deref().is_some_and(is_personal(personal));
-        self
-    }
-}
-
-/// Whether a secret with these registries and annotations has only personal logins.
-pub fn are_all_personal(registries: &[String], annotations: &BTreeMap<String, String>) -> bool {
-    let Some(personal) = annotations.get(PERSONAL_LOGINS) else { return false };
-    !registries.is_empty() && registries.iter().map(String::as_str).all(is_personal(personal))
-}
-
-/// The registries in `list`, a value of [`PERSONAL_LOGINS`], without blank entries.
-pub fn personal_registries(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').filter(|registry| !registry.trim().is_empty())
-}
-
-/// Returns a test whether `personal`, the value of [`PERSONAL_LOGINS`], lists an address.
-pub(super) fn is_personal(personal: &str) -> impl Fn(&str) -> bool + use<> {
-    let keys = personal_registries(personal).take(ENTRIES_MAX);
-    let listed = Vec::from_iter(keys.filter_map(Address::parse));
-    move |key| Address::parse(key).is_some_and(|address| listed.contains(&address))
 }
 
 /// Ranks spellings of one address: the image's own host is best, and then one without a scheme.

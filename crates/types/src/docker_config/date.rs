@@ -3,8 +3,9 @@
 //! The date is a member of the login's entry, so it follows the password through rollbacks, copies
 //! and exports. [`super::date_member`] defines that member.
 //!
-//! **Invariant:** only the [`super::Summary`] uses a date, so a wrong one changes no pull. The time
-//! that a token contains is in [`super::expiry`].
+//! **Invariant:** a wrong date takes no login from a pull. It shows in the [`super::Summary`], and
+//! decides between logins that match an image equally well. The time that a token contains is in
+//! [`super::expiry`].
 
 use zeroize::Zeroizing;
 

@@ -1,7 +1,7 @@
 //! The tokens that Docker saves beside Docker Hub's login are stored, but are no logins.
 
 use pi_types::docker_config::{
-    Age, Catalog, Keyring, Login, Logins, Offer, OpaqueLogin, Summary, is_account_token,
+    Age, Catalog, Keyring, Login, Logins, Offer, OpaqueLogin, Personal, Summary, is_account_token,
 };
 use pi_types::{DEFAULT_SERVER, Payload};
 
@@ -55,7 +55,8 @@ fn account_tokens_are_stored_with_a_warning_and_without_metadata() {
 fn account_tokens_are_not_served_tested_or_compared() {
     for image in [DEFAULT_SERVER, REFRESH, "docker.io/refresh-token/x", "access-tokens/x"] {
         let password = |registries: &[&str]| {
-            let offer = Offer::of(&with_tokens(registries), &age(), &image.parse().unwrap(), 0);
+            let offer =
+                Offer::of(&with_tokens(registries), &Personal::default(), &age(), &image.parse().unwrap(), 0);
             offer.map(|offer| offer.password.to_string())
         };
         assert_eq!(password(&[]), None, "{image}");
@@ -84,7 +85,7 @@ fn an_old_summary_keeps_its_account_tokens_in_storage_but_not_for_readers() {
     assert_eq!(stored.expire_time_ms(), Some(1_000));
 
     let mut catalog = Catalog::default();
-    catalog.insert(age(), Some(&stored));
+    catalog.insert(age(), Some(&stored), &Personal::default());
     assert!(catalog.candidates(&DEFAULT_SERVER.parse().unwrap()).is_empty());
     assert_eq!(stored.without_account_tokens(), Summary::new(vec!["r.test".into()], None).unwrap());
 

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pi_types::docker_config::{Age, Catalog, ImageName, Offer, Rank, Summary, same_registry};
+use pi_types::docker_config::{Age, Catalog, ImageName, Offer, Personal, Rank, Summary, same_registry};
 use proptest::prelude::*;
 
 const NOW_MS: i64 = 2_000_000;
@@ -29,7 +29,7 @@ fn age(number: usize) -> Age {
 fn catalog(secrets: &[(&str, &str)]) -> Catalog {
     let mut catalog = Catalog::default();
     for (number, entry) in secrets.iter().enumerate() {
-        catalog.insert(age(number), Some(&Summary::of(payload(&[*entry]).as_bytes())));
+        catalog.insert(age(number), Some(&Summary::of(payload(&[*entry]).as_bytes())), &Personal::default());
     }
     catalog
 }
@@ -37,7 +37,7 @@ fn catalog(secrets: &[(&str, &str)]) -> Catalog {
 /// The offers of secrets with one entry each, given oldest first. The best offer is the last.
 fn offers(secrets: &[(&str, &str)], image: &ImageName) -> Vec<Offer> {
     let offer = |(number, entry): (usize, &(&str, &str))| {
-        Offer::of(payload(&[*entry]).as_bytes(), &age(number), image, NOW_MS)
+        Offer::of(payload(&[*entry]).as_bytes(), &Personal::default(), &age(number), image, NOW_MS)
     };
     let mut offers: Vec<Offer> = secrets.iter().enumerate().filter_map(offer).collect();
     offers.sort_by(|a, b| a.rank.cmp(&b.rank));
@@ -112,7 +112,13 @@ fn every_spelling_of_a_registry_matches_its_images_and_no_others() {
 #[test]
 fn within_a_secret_an_unexpired_entry_wins_and_then_the_images_spelling() {
     let chosen = |entries: &[(&str, &str)], image: &str| {
-        let offer = Offer::of(payload(entries).as_bytes(), &age(0), &image.parse().unwrap(), NOW_MS);
+        let offer = Offer::of(
+            payload(entries).as_bytes(),
+            &Personal::default(),
+            &age(0),
+            &image.parse().unwrap(),
+            NOW_MS,
+        );
         offer.unwrap().username.to_string()
     };
     assert_eq!(chosen(&[("r.io", "expired"), ("https://r.io", "fresh")], "r.io"), "fresh");
@@ -133,7 +139,7 @@ fn only_secrets_that_can_match_are_candidates() {
     assert_eq!(names(&catalog, "r.com/a/x"), "");
 
     catalog.remove(&age(2).name);
-    catalog.insert(age(0), None);
+    catalog.insert(age(0), None, &Personal::default());
     assert_eq!(names(&catalog, "r.com/a/x"), "s9", "a secret without a summary may match anything");
     assert_eq!(names(&catalog, "r.io/a/x"), "s9 s6");
 }
@@ -162,7 +168,11 @@ fn the_search_for_overlaps_compares_a_bounded_number_of_addresses() {
         let mut catalog = catalog(&[("*z.example.com", "a")]);
         for number in 0..patterns {
             let age = Age { create_time_ms: 1, name: format!("p{number}").parse().unwrap() };
-            catalog.insert(age, Some(&Summary::new(vec![format!("*.{number}.example.com")], None).unwrap()));
+            catalog.insert(
+                age,
+                Some(&Summary::new(vec![format!("*.{number}.example.com")], None).unwrap()),
+                &Personal::default(),
+            );
         }
         catalog.overlaps(&age(5), &[key.to_owned()]).count()
     };
@@ -178,11 +188,25 @@ fn a_pattern_is_not_tried_on_a_label_that_no_host_can_have() {
 
 #[test]
 fn a_list_of_personal_logins_is_read_only_as_far_as_a_payload_can_have_entries() {
-    let is_deferred = |others: usize| {
-        let offer = || offers(&[("r.io", "u")], &"r.io".parse().unwrap()).remove(0);
-        offer().deferring(&format!("{}https://R.io", "q.io,".repeat(others))).rank < offer().rank
+    let is_listed =
+        |others| Personal::parse(&format!("{}https://R.io", "q.io,".repeat(others))).contains("r.io");
+    assert_eq!([0, 200, 800].map(is_listed), [true, true, false]);
+}
+
+#[test]
+fn a_personal_login_is_no_candidate_and_hides_no_shared_login_of_its_secret() {
+    let bytes = payload(&[("r.io", "alice"), ("*.io", "team"), ("q.com", "alice")]);
+    let personal = Personal::parse("https://R.io, q.com");
+    let chosen = |image: &str| {
+        let offer = Offer::of(bytes.as_bytes(), &personal, &age(0), &image.parse().unwrap(), NOW_MS);
+        offer.map(|it| it.username.to_string())
     };
-    assert_eq!([0, 200, 800].map(is_deferred), [true, true, false]);
+    assert_eq!([chosen("r.io/app"), chosen("q.com/app")], [Some("team".to_owned()), None]);
+
+    let mut catalog = Catalog::default();
+    catalog.insert(age(0), Some(&Summary::of(bytes.as_bytes())), &personal);
+    assert!(catalog.candidates(&"q.com/app".parse().unwrap()).is_empty());
+    assert_eq!(catalog.overlaps(&age(5), &["q.com".to_owned()]).count(), 0);
 }
 
 proptest! {
@@ -209,8 +233,12 @@ fn a_secret_is_known_to_match_only_if_its_summary_lists_the_registry() {
     let age = |name: &str| Age { create_time_ms: 0, name: name.parse().unwrap() };
     let mut catalog = Catalog::default();
     assert!(catalog.is_empty());
-    catalog.insert(age("listed"), Some(&Summary::new(vec!["r.io".to_owned()], None).unwrap()));
-    catalog.insert(age("older"), None);
+    catalog.insert(
+        age("listed"),
+        Some(&Summary::new(vec!["r.io".to_owned()], None).unwrap()),
+        &Personal::default(),
+    );
+    catalog.insert(age("older"), None, &Personal::default());
     assert!(!catalog.is_empty());
 
     let candidates = catalog.candidates(&"r.io/app".parse().unwrap());
@@ -223,6 +251,8 @@ fn a_login_has_expired_at_its_expiry_time() {
     // The claims of the password are `{"exp":7}`.
     let payload = br#"{"auths":{"r.io":{"username":"bob","password":"a.eyJleHAiOjd9.c"}}}"#;
     let age = Age { create_time_ms: 0, name: "a".parse().unwrap() };
-    let rank = |now_ms| Offer::of(payload, &age, &"r.io/app".parse().unwrap(), now_ms).unwrap().rank;
+    let rank = |now_ms| {
+        Offer::of(payload, &Personal::default(), &age, &"r.io/app".parse().unwrap(), now_ms).unwrap().rank
+    };
     assert!(rank(6_999) > rank(7_000) && rank(7_000) == rank(7_001));
 }

@@ -1,8 +1,8 @@
 //! Tests the date that a login is given: which entries get it, and what reads it.
 
 use pi_types::docker_config::{
-    Age, Keyring, Logins, NoSingleLogin, Offer, Summary, check, differ_only_in_dates, removed_dates,
-    with_date, write,
+    Age, Keyring, Logins, NoSingleLogin, Offer, Personal, Summary, check, differ_only_in_dates,
+    removed_dates, with_date, write,
 };
 use serde_json::{Value, json};
 
@@ -74,15 +74,16 @@ fn a_malformed_or_misplaced_date_is_stored_with_a_warning_that_shows_the_form() 
 }
 
 #[test]
-fn a_date_that_has_passed_changes_no_pull() {
+fn a_date_that_has_passed_only_loses_a_tie() {
     let offer = |bytes: &[u8]| {
         let age = Age { create_time_ms: 1, name: "db".parse().unwrap() };
-        Offer::of(bytes, &age, &"a.io/app".parse().unwrap(), DATE_MS + 1).unwrap()
+        Offer::of(bytes, &Personal::default(), &age, &"a.io/app".parse().unwrap(), DATE_MS + 1).unwrap()
     };
     let bytes = payload(&json!({"a.io": dated("pw", DATE)}));
 
     assert_eq!(offer(&bytes).expire_time_ms, None);
-    assert_eq!(offer(&bytes).rank, offer(&payload(&json!({"a.io": undated("pw")}))).rank);
+    assert!(offer(&bytes).rank < offer(&payload(&json!({"a.io": undated("pw")}))).rank);
+    assert!(offer(&bytes).rank > offer(&payload(&json!({"*.io": undated("pw")}))).rank);
     assert_eq!(Keyring::parse([&bytes[..]]).unwrap().lookup("a.io/app")[0].expire_time_ms(), None);
 }
 

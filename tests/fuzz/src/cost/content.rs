@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 
 use pi_types::credential::{RawRestrictions, Restrictions};
-use pi_types::docker_config::{Age, Catalog, ImageName, Offer, Summary, drop_revealing};
+use pi_types::docker_config::{Age, Catalog, ImageName, Offer, Personal, Summary, drop_revealing};
 use pi_types::limits::{
     ANNOTATIONS_MAX, CREDENTIAL_CLAIMS_BYTES_MAX, CREDENTIAL_CLAIMS_MAX, CREDENTIAL_NAMESPACES_MAX,
     IMAGE_NAME_BYTES_MAX, LABELS_MAX, PAYLOAD_BYTES_MAX, POD_MANIFEST_BYTES_MAX, PODS_QUOTA_DEFAULT,
@@ -163,7 +163,7 @@ fn overlaps(fields: Vec<String>) -> Work {
     for number in 0..SECRETS_QUOTA_DEFAULT {
         // Each secret gets other registries.
         let stored = fields[0].replace(r#"":{"auth"#, &format!(r#"/{number}":{{"auth"#));
-        catalog.insert(age(number), Some(&Summary::of(stored.as_bytes())));
+        catalog.insert(age(number), Some(&Summary::of(stored.as_bytes())), &Personal::default());
     }
     let old = Summary::of(fields[0].as_bytes());
     Box::new(move || {
@@ -177,11 +177,11 @@ fn overlaps(fields: Vec<String>) -> Work {
 fn image(fields: Vec<String>) -> Work {
     let Ok(payload) = Payload::new(fields[0].clone().into()) else { return Box::new(|| false) };
     let mut catalog = Catalog::default();
-    catalog.insert(age(0), Some(&payload.summary()));
+    catalog.insert(age(0), Some(&payload.summary()), &Personal::default());
     Box::new(move || {
         let Ok(image) = fields[2].parse::<ImageName>() else { return false };
         black_box(catalog.candidates(&image));
-        black_box(Offer::of(payload.expose(), &age(0), &image, 0).map(|offer| offer.deferring(&fields[1])));
+        black_box(Offer::of(payload.expose(), &Personal::parse(&fields[1]), &age(0), &image, 0));
         true
     })
 }

@@ -1,13 +1,15 @@
 //! Checks `docker-credential-pi` with the configuration of Docker (`docker.rs`) or Podman
 //! (`podman.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pi_client::causes::left_out_registry;
+use pi_client::settings::Side;
 use pi_types::docker_config::{HUB, is_docker_hub};
+use pi_types::terminal::{shell_path, shell_word};
 
-use super::super::HELPER;
+use super::super::{HELPER, host_of, image_host};
 use super::docker::{Docker, nerdctl_login};
 use super::login::Login;
 use super::plugin::Plugin;
@@ -42,12 +44,21 @@ pub(super) async fn run(puller: Puller, mut targets: Vec<PullSource>, cx: &Conte
     if targets.is_empty() {
         targets = configured_targets(&program, &helper, &mut checks).await;
     }
+    let mut served_hosts = BTreeSet::new();
     for target in targets {
         checks.push(match login(puller, &program, &helper, &target, cx).await {
-            Ok((login, pulled)) => Check { check: target.text, ..login.check(&pulled, cx).await },
+            Ok((login, pulled)) => {
+                let check = Check { check: target.text, ..login.check(&pulled, cx).await };
+                served_hosts.extend(check.ok.then_some(pulled.host));
+                check
+            }
             Err(why) => Check::failed(&target.text, why),
         });
     }
+
+    // While Pi has no working login for a registry, the saved password may be the only one.
+    let saved = served_hosts.iter().filter_map(|host| program.saved_password(host, cx));
+    checks.extend(saved.map(|why| Check::failed("saved password", why)));
     checks
 }
 
@@ -58,6 +69,34 @@ impl Program {
             Self::Podman(podman) => podman.files(),
         };
         files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Describes a password for `host` that remains in the file which sends the program to Pi.
+    fn saved_password(&self, host: &str, cx: &Context) -> Option<String> {
+        let (file, config, logout) = match self {
+            Self::Docker(docker) => (docker.file.as_path(), &docker.config, "docker logout".to_owned()),
+            Self::Podman(podman) => {
+                let (file, config) = podman.file_assigning(host)?;
+                (file, config, format!("podman logout --authfile {}", shell_path(file)))
+            }
+        };
+
+        // The logout must not reach the login secret, which may have the login that Pi serves. A
+        // blank variable overrides the context's setting, and an empty one would not.
+        let settings = crate::config::settings(Side::Tenant, cx);
+        let has_login_secret = settings.is_ok_and(|it| matches!(it.login_secret(), Ok(Some(_))));
+        let logout = if has_login_secret { format!("PI_LOGIN_SECRET=' ' {logout}") } else { logout };
+
+        // A logout removes only the spelling that it names.
+        let keys = config.keys_with_login().filter(|key| image_host(host_of(key)) == host);
+        let commands = Vec::from_iter(keys.map(|key| format!("{logout} {}", shell_word(key))));
+        (!commands.is_empty()).then(|| {
+            format!(
+                "{} still has a password for {host}, although pulls get their login from Pi. To remove it: `{}`",
+                file.display(),
+                commands.join(" && ")
+            )
+        })
     }
 }
 
@@ -152,6 +191,15 @@ async fn login(
             "wrong login for this image: Pi returns {}, but that login is for {}. Docker and \
              Podman send only the registry host to Pi, not the image's path. To choose another secret, set \
              PI_PULL_SECRETS=NAME",
+            login.describe(),
+            login.explanation.entry
+        ));
+    }
+    if let (None, Some(other)) = (&pulled.repository, &login.explanation.other_login) {
+        return Err(format!(
+            "wrong login for some images: Pi returns {}, which is only for {}, but {other}. Docker and Podman \
+             send only the registry host to Pi, not the image's path. Store one login for the whole registry. \
+             Or keep each path's login in its own secret, and choose one with PI_PULL_SECRETS=NAME",
             login.describe(),
             login.explanation.entry
         ));

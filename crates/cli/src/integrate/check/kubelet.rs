@@ -146,7 +146,7 @@ impl Installed {
         for pattern in unknown {
             let why = "cannot test this matchImages pattern: it contains a wildcard, and the plugin cannot \
                  list the secrets' registries. To test one image, use --check IMAGE";
-            checks.push(Check { ok: works, ..Check::failed(pattern, why) });
+            checks.push(if works { Check::untested(pattern, why) } else { Check::failed(pattern, why) });
         }
         checks
     }
@@ -185,7 +185,10 @@ impl Installed {
 
     async fn check(&self, target: &PullSource, cx: &Context) -> Check {
         if let Some(setup) = &self.pods {
-            return Check::new(&target.text, setup.as_ref().map(|_| pods::UNTESTED));
+            return match setup {
+                Ok(_) => Check::untested(&target.text, pods::UNTESTED),
+                Err(why) => Check::failed(&target.text, why),
+            };
         }
 
         match self.ask(target).await {

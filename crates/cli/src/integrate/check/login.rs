@@ -26,6 +26,13 @@ pub(super) struct Login {
     pub certs_directory: Option<PathBuf>,
 }
 
+/// The verdict on a login that has no known fault.
+enum Passed {
+    Accepted,
+    /// Why the registry has given no verdict.
+    Untested(String),
+}
+
 impl Login {
     /// Describes the login, as in `user bob from secret regcred in eu-west1`.
     pub(super) fn describe(&self) -> String {
@@ -50,7 +57,11 @@ impl Login {
     pub(super) async fn check(&self, target: &PullSource, cx: &Context) -> Check {
         let Explanation { secret, reason, failover_faults, .. } = &self.explanation;
         let verdict = self.verdict(target, cx).await;
-        let (Ok(remark) | Err(remark)) = &verdict;
+        let remark = match &verdict {
+            Ok(Passed::Accepted) => &"the registry accepts the login".to_owned(),
+            Ok(Passed::Untested(remark)) | Err(remark) => remark,
+        };
+        let ok = verdict.is_ok() && failover_faults.is_empty();
 
         let chosen =
             if reason.is_empty() { self.describe() } else { format!("{}: {reason}", self.describe()) };
@@ -61,14 +72,15 @@ impl Login {
             .filter(|part| !part.is_empty());
         Check {
             check: target.text.clone(),
-            ok: verdict.is_ok() && failover_faults.is_empty(),
+            ok,
+            untested: ok && matches!(verdict, Ok(Passed::Untested(_))),
             detail: parts.map(String::as_str).collect::<Vec<_>>().join("; "),
             secret: Some(secret.clone()).filter(|name| !name.is_empty()),
         }
     }
 
-    /// A remark, which may be empty, or why the pull would fail.
-    async fn verdict(&self, target: &PullSource, cx: &Context) -> Result<String, String> {
+    /// The error says why the pull would fail.
+    async fn verdict(&self, target: &PullSource, cx: &Context) -> Result<Passed, String> {
         // These problems are visible without contacting the registry.
         let now_ms = cx.now_ms();
         if let Some(expired_ms) = self.explanation.expire_time_ms.filter(|expiry_ms| *expiry_ms <= now_ms) {
@@ -81,9 +93,11 @@ impl Login {
         }
 
         // Only an image can be tried at the registry, and only with a password.
-        let Some(repository) = &target.repository else { return Ok(String::new()) };
+        let Some(repository) = &target.repository else {
+            return Ok(Passed::Untested("to test the login, name a private image: --check IMAGE".to_owned()));
+        };
         if self.username == IDENTITY_TOKEN_USER {
-            return Ok("the login was not tested against the registry".to_owned());
+            return Ok(Passed::Untested("the login was not tested against the registry".to_owned()));
         }
 
         self.try_at_registry(target, Wanted { repository, version: target.version.as_deref() }, cx).await
@@ -95,7 +109,7 @@ impl Login {
         target: &PullSource,
         wanted: Wanted<'_>,
         cx: &Context,
-    ) -> Result<String, String> {
+    ) -> Result<Passed, String> {
         let host = &target.host;
         let certs = CertsDirectories::of(host, self.certs_directory.clone(), cx);
         let (mut outcome, lacks_tls) = tokio::join!(
@@ -115,29 +129,29 @@ impl Login {
                 outcome = plain;
             }
         } else if may_be_plain && uses_plain_http(host).await {
-            return Ok(
+            return Ok(Passed::Untested(
                 "the login was not tested, because the registry uses plain HTTP. Pulls work only if the \
-                       container runtime treats the registry as insecure"
+                 container runtime treats the registry as insecure"
                     .to_owned(),
-            );
+            ));
         }
 
         if matches!(outcome, Err(Refused::Failed(_) | Refused::Unasked(400)))
             && let Some(file) = certs.client_certificate()
             && may_need_client_certificate(host, certs.authorities()).await
         {
-            return Ok(format!(
+            return Ok(Passed::Untested(format!(
                 "the login was not tested, because the registry seems to require a client certificate. Pulls \
                  can use {}, but `pi` sends none",
                 file.display()
-            ));
+            )));
         }
 
         match outcome {
-            Ok(Checked::Accepted) => Ok("the registry accepts the login".to_owned()),
-            Ok(Checked::Open) => Ok("the image is public".to_owned()),
-            Ok(Checked::Redirected(remark) | Checked::Unproven(remark)) => Ok(remark),
-            Err(refused) => self.judge(refused, target),
+            Ok(Checked::Accepted) => Ok(Passed::Accepted),
+            Ok(Checked::Open) => Ok(Passed::Untested("the image is public".to_owned())),
+            Ok(Checked::Redirected(remark) | Checked::Unproven(remark)) => Ok(Passed::Untested(remark)),
+            Err(refused) => self.judge(refused, target).map(Passed::Untested),
         }
     }
 

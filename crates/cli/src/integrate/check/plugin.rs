@@ -58,6 +58,8 @@ pub(super) struct Explanation {
     /// Why this secret was chosen, or why none was.
     pub reason: String,
     pub expire_time_ms: Option<i64>,
+    /// If `entry` has a path: describes a login for another path, which the helper cannot return.
+    pub other_login: Option<String>,
     /// If the plugin found no credential and may list secrets: the registries that have one.
     pub registries: Option<Vec<String>>,
     /// The registries that a `list` has skipped, each with its cause.

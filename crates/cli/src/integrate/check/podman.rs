@@ -137,6 +137,13 @@ impl Podman {
         self.is_6_or_later.then(|| paths::certs_directory_since_6(host, cx))
     }
 
+    /// The auth file whose `credHelpers` assigns `host` to Pi's helper, with its content.
+    pub(super) fn file_assigning(&self, host: &str) -> Option<(&Path, &DockerConfig)> {
+        let file =
+            self.used_auth_files().iter().find(|file| helper_of(&file.config, host) == Some(HELPER))?;
+        Some((&file.path, &file.config))
+    }
+
     fn used_auth_files(&self) -> &[AuthFile] {
         if self.sources.iter().any(|source| source == AUTH_FILES) { &self.auth_files } else { &[] }
     }

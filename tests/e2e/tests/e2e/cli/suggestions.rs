@@ -54,8 +54,6 @@ const ONLY_PARSED: &[&str] = &[
     "pi sync",
     // This needs a kubelet. `wait.rs` runs it.
     "pi wait",
-    // This needs a `docker login`. `plugins/logins.rs` runs it.
-    "pi secret update --annotation --merge",
     // This needs a restored region, or a key that could not be saved.
     "pi credential delete",
     // These need a login command.

@@ -3,7 +3,9 @@
 
 mod causes;
 mod check;
+mod files;
 mod logins;
+mod moving;
 mod outages;
 mod stand_ins;
 

@@ -12,7 +12,7 @@ pi pod create web --image=r.example.com/web
 
 create="pi credential create --tenant $TENANT"
 $create alice --role admin,manage -r us-central1 --output alice.yaml
-$create anywhere --role read --output anywhere.yaml
+$create anywhere --role read,write --output anywhere.yaml
 $create gone --role read -r us-central1 --output gone.yaml
 $create bare --role read --offline --output bare.yaml
 pi credential delete $(sed -n 's/^access-key: //p' gone.yaml)

@@ -3,9 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_client::{CallOptions, secrets};
-use pi_e2e::command::execute;
-use pi_e2e::files::read;
-use pi_e2e::{ControlPlane, Pi, request};
+use pi_e2e::{Pi, request};
 use serde_json::json;
 
 use super::fixture::{Site, end, secret_path};
@@ -60,34 +58,32 @@ async fn each_copy_that_is_left_behind_gets_one_warning_and_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_personal_login_gets_no_copy_but_an_existing_one_stays_current_until_it_is_deleted() {
+async fn a_personal_login_gets_no_copy_and_leaves_an_existing_one() {
     let Some((_cluster, site)) = Site::shared().await else { return };
-    let [old, new] = [site.namespace("old").await, site.namespace("new").await];
+    let [old, kept, new] =
+        [site.namespace("old").await, site.namespace("kept").await, site.namespace("new").await];
     site.create("regcred", "team").await;
     site.create("alice", "hers").await;
 
-    let sync = site.sync(&[&old], &["--service-accounts=default"]);
+    let sync = site.sync(&[&old, &kept], &["--service-accounts=default"]);
     site.await_pull_secrets(&old, &["alice", "regcred"]).await;
+    site.await_pull_secrets(&kept, &["alice", "regcred"]).await;
     end(sync).await;
     mark_as_personal(&site, "alice").await;
 
-    let sync = site.sync(&[&old, &new], &["--service-accounts=default", "--keep"]);
-    site.update("alice", "changed").await;
-    site.await_copy(&old, "alice", "changed").await;
-    site.await_pull_secrets(&old, &["alice", "regcred"]).await;
-    site.await_pull_secrets(&new, &["regcred"]).await;
-
-    let delete = format!("kubectl delete secret alice -n {old}");
-    assert_eq!(sync.output().matches(&delete).count(), 1, "{}", sync.output());
-    assert_eq!(commands_of_the_upgrade(&site), [delete.as_str()]);
-    site.kube.kubectl(&Vec::from_iter(delete.split(' ').skip(1))).await.unwrap().succeeded();
-
-    site.await_pull_secrets(&old, &["regcred"]).await;
-    site.update("regcred", "rotated").await;
+    let sync = site.sync(&[&old, &new], &["--service-accounts=default"]);
+    site.await_gone(&old, "alice").await;
     for namespace in [&old, &new] {
-        site.await_copy(namespace, "regcred", "rotated").await;
+        site.await_pull_secrets(namespace, &["regcred"]).await;
         assert_eq!(site.secret(namespace, "alice").await, None);
     }
+    end(sync).await;
+
+    // With --keep, the copy stays without the login.
+    let sync = site.sync(&[&kept], &["--keep"]);
+    sync.await_logged("secret/alice updated").await;
+    let copy = site.secret(&kept, "alice").await.unwrap();
+    assert_eq!(copy["data"][".dockerconfigjson"], STANDARD.encode(r#"{"auths":{}}"#));
     end(sync).await;
 
     let account = Pi::with_config(site.file("credential")).ok(&["integrate", "kubernetes"]).await.out;
@@ -116,8 +112,8 @@ async fn a_secret_with_other_logins_is_copied_without_the_personal_one() {
     assert_eq!(copy["data"][".dockerconfigjson"], expected);
 
     let export = ["secret", "get", "alice", "--reveal", "-o", "kubernetes"];
-    let warning = Pi::with_config(site.file("credential")).ok(&export).await.err;
-    assert!(warning.contains("personal login for registry.example.com"), "{warning}");
+    let exported = Pi::with_config(site.file("credential")).ok(&export).await;
+    assert!(exported.out.contains(&expected) && !exported.out.contains("personal-logins"), "{exported:#?}");
 
     // After a logout from the other registry, the copy must not get the remaining login.
     store_logins(json!({"registry.example.com": hers})).await;
@@ -131,15 +127,4 @@ async fn mark_as_personal(site: &Site, name: &str) {
     let annotations = Some(secrets::StringMap { entries });
     let request = secrets::UpdateRequest { name: name.to_owned(), annotations, ..Default::default() };
     site.pi.update(request, CallOptions::default()).await.unwrap();
-}
-
-/// What the changelog's search for personal logins prints about this site.
-fn commands_of_the_upgrade(site: &Site) -> Vec<String> {
-    let mut blocks = pi_test_report::markdown::texts_of(&read("CHANGELOG.md"), "sh").into_iter();
-    let search = blocks.find(|block| block.contains("personal-logins")).unwrap();
-
-    let mut bash = std::process::Command::new("bash");
-    bash.args(["-c", &format!("PATH={:?}:$PATH\n{search}", ControlPlane::bin_dir())]);
-    let ran = execute(bash.env("KUBECONFIG", site.kube.kubeconfig()));
-    ran.out.lines().filter(|line| line.contains(&site.name)).map(str::to_owned).collect()
 }

@@ -203,7 +203,6 @@ fn block_with(text: &str) -> String {
 /// Pulls with the helper and the kubelet's plugin in each region, and with each Kubernetes Secret.
 fn assert_all_pull(shell: &mut Shell) {
     let mut pulls = Vec::from(NAMESPACES.map(|namespace| format!("pull copy {namespace} regcred")));
-    pulls.extend(["synced", "own", "unlabelled", "stuck"].map(|it| format!("pull copy {it} alice-logins")));
     for region in [US, EU] {
         for namespace in ["default", "ci"] {
             let variables = format!("PI_REGION={region} PI_NAMESPACE={namespace}");

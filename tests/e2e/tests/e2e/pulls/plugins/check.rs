@@ -50,7 +50,7 @@ const SETUPS: &[Setup] = &[
     files(&[(DOCKER, "\u{feff}{\"credHelpers\": {\"HOST\": \"pi\"}}")], &[]),
     files(&[(DOCKER, r#"{"credHelpers": {"https://HOST": "pi"}}"#)], &[]),
     files(&[(DOCKER, r#"{"credHelpers": {"HOST/team": "pi"}}"#)], &[]),
-    files(&[(DOCKER, r#"{"credHelpers": {"HOST": "pi"}, "auths": {"HOST": {"auth": "OLD"}}}"#)], BOTH),
+    files(&[(DOCKER, r#"{"credHelpers": {"HOST": "pi"}, "auths": {"HOST": {}}}"#)], BOTH),
     files(&[(DOCKER, r#"{"credsStore": "pi"}"#)], &["docker"]),
     files(&[(DOCKER, r#"{"credsStore": "pi", "credHelpers": {"HOST": ""}}"#)], &[]),
     files(&[(DOCKER, r#"{"credsStore": "pi", "credHelpers": {"HOST": "missing"}}"#)], &[]),
@@ -141,6 +141,7 @@ async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
 
     let machine = machine_with(&env(&[], BOTH));
     let checked = machine.ok(&["pi", "integrate", "docker", "--check", &image], "").await;
+    assert!(!checked.contains("not tested"), "{checked}");
     assert!(
         checked.contains("user bob from secret regcred in us-central1: it is older than another secret"),
         "{checked}"
@@ -421,7 +422,7 @@ async fn the_check_and_write_name_an_earlier_login_of_nerdctl() {
         (r#"{"auths": {"https://r.test:443": OLD}, "credHelpers": {"r.test": "pi"}}"#, true),
         (r#"{"auths": {"r.test:443": {}}, "credsStore": "other"}"#, true),
         (r#"{"auths": {"r.test:443": OLD}, "credsStore": "pi"}"#, false),
-        (r#"{"auths": {"r.test:443": {}, "r.test": OLD, "r.test:5000": OLD}}"#, false),
+        (r#"{"auths": {"r.test:443": {}, "r.test": {}, "r.test:5000": OLD}}"#, false),
     ] {
         machine.write(DOCKER, &config.replace("OLD", r#"{"auth": "Ym9iOm9sZA=="}"#));
         assert_eq!(integrate("containerd", "--write").await.err.contains(advice), hides_pi, "{config}");

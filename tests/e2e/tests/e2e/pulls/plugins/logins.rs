@@ -26,7 +26,7 @@ impl Machine {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_login_comes_first_for_its_user_and_last_for_all_others() {
+async fn a_login_comes_first_for_its_user_and_serves_no_other() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("logins");
     let client = cluster.client(&tenant, US).await.unwrap();
@@ -49,7 +49,7 @@ async fn a_login_comes_first_for_its_user_and_last_for_all_others() {
         assert_eq!(node.get(server).await, [USER, "team"], "{server}");
         assert_eq!(node.ask_provider(&[], &format!("{server}/team/app")).await.password(), Some("team"));
     }
-    assert_eq!(node.get("own.example.com").await, ["alice", "own"]);
+    assert_eq!(node.run(&["docker-credential-pi", "get"], "own.example.com").await.out, NOT_FOUND);
     let listed = alice.ok(&["docker-credential-pi", "list"], "").await;
     assert!(listed.contains(r#""own.example.com":"alice""#), "{listed}");
 
@@ -65,29 +65,93 @@ async fn a_login_comes_first_for_its_user_and_last_for_all_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_login_that_turns_a_shared_login_into_a_personal_one_shows_how_to_share_it() {
+async fn a_first_login_is_personal_and_is_served_only_by_its_secrets_name() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("first-login");
+    let client = cluster.client(&tenant, US).await.unwrap();
+    let node = Machine::with(&cluster, &tenant, "pull,read").await;
+    let mut alice = Machine::with(&cluster, &tenant, "read,write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+
+    // An annotation that contains a password is dropped, but not the mark of a personal login.
+    assert_eq!(alice.login("gitlab.example.com", "alice", "gitlab").await, "");
+    assert_eq!(alice.get("gitlab.example.com").await, ["alice", "gitlab"]);
+    assert_eq!(node.ask_provider(&[], "gitlab.example.com/app").await.password(), None);
+    let named = node.ask_provider(&["--secret=logins"], "gitlab.example.com/app").await;
+    assert_eq!(named.password(), Some("gitlab"));
+
+    // The machines of others are neither configured for that registry, nor warned of it.
+    store(&client, "other", payload(&[("r.example.com", "team")])).await;
+    let listed = node.run(&["docker-credential-pi", "list"], "").await;
+    assert_eq!((listed.out.as_str(), listed.err.as_str()), ("{\"r.example.com\":\"bob\"}\n", ""));
+    for (machine, program, is_configured) in
+        [(&node, "docker", false), (&alice, "kubelet", false), (&alice, "docker", true)]
+    {
+        let printed = machine.ok(&["pi", "integrate", program], "").await;
+        assert_eq!(printed.contains("gitlab.example.com"), is_configured, "{program}: {printed}");
+    }
+
+    let create = "pi secret create team --docker-server=gitlab.example.com --docker-username=bot --docker-password-stdin";
+    let created = alice.run(&["sh", "-c", create], "of-the-team").await;
+    assert!(created.code == Exit::Success && !created.err.contains("logins"), "{created:#?}");
+    assert_eq!(node.get("gitlab.example.com").await, ["bot", "of-the-team"]);
+
+    // A copy is personal too.
+    alice.ok(&["pi", "secret", "delete", "team"], "").await;
+    let copy = "pi secret get logins --reveal -o yaml | sed 's/name: logins/name: copy/' | pi create -f -";
+    alice.ok(&["sh", "-c", copy], "").await;
+    assert_eq!(node.run(&["docker-credential-pi", "get"], "gitlab.example.com").await.out, NOT_FOUND);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn only_its_own_user_renews_a_shared_login_which_stays_shared() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("replaced");
     let client = cluster.client(&tenant, US).await.unwrap();
-    store(&client, "team", payload(&[("r.example.com", "team"), ("own.example.com", "team")])).await;
-    store(&client, "deploy", payload(&[("r.example.com", "deploy")])).await;
-    let mut alice = Machine::with(&cluster, &tenant, "read,write,access").await;
-    alice.env.push(("PI_LOGIN_SECRET", "deploy".to_owned()));
-    let export = ["pi", "secret", "get", "deploy", "--reveal", "-o", "kubernetes"];
-    let personal = async || {
-        let warning = alice.run(&export, "").await.err;
-        ["r.example.com", "own.example.com"].map(|registry| warning.contains(registry))
-    };
-    assert_eq!(alice.login("own.example.com", "alice", "own").await, "");
+    store(&client, "deploy", payload(&[("r.example.com", "first"), ("*.example.com", "pattern")])).await;
+    let node = Machine::with(&cluster, &tenant, "pull").await;
+    let mut job = Machine::with(&cluster, &tenant, "write,access").await;
+    job.env.push(("PI_LOGIN_SECRET", "deploy".to_owned()));
 
-    let warning = alice.login("r.example.com", "ci-2", "first").await;
-    assert!(warning.contains("pods in Kubernetes that name deploy lose the login"), "{warning}");
-    assert_eq!(alice.login("r.example.com", "ci-3", "second").await, "");
-    assert_eq!(personal().await, [true, true]);
+    job.login("https://r.example.com", USER, "second").await;
+    assert_eq!(node.get("r.example.com").await, [USER, "second"]);
 
-    let command = warning.split('`').nth(1).unwrap();
-    alice.ok(&Vec::from_iter(command.split(' ')), "").await;
-    assert_eq!(personal().await, [false, true]);
+    // A login that is added to the team's secret hides none of the team's.
+    job.login("own.example.com", "alice", "hers").await;
+    assert_eq!(node.get("own.example.com").await, [USER, "pattern"]);
+
+    let login = json!({"ServerURL": "r.example.com", "Username": "alice", "Secret": "hers"});
+    let refused = job.fault(&["docker-credential-pi", "store"], &login.to_string()).await;
+    assert!(refused.contains("secret deploy has a shared login of another user"), "{refused}");
+    assert_eq!(node.get("r.example.com").await, [USER, "second"]);
+
+    let command = refused.split('`').nth(1).unwrap().replace("USER", "robot");
+    job.ok(&["sh", "-c", &command], "third").await;
+    assert_eq!(node.get("r.example.com").await, ["robot", "third"]);
+    assert_eq!(node.get("own.example.com").await, [USER, "pattern"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_login_whose_date_has_passed_loses_only_a_tie() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("passed-date");
+    let client = cluster.client(&tenant, US).await.unwrap();
+    let dated = json!({"username": USER, "password": "dated", "secrets.pi/expires": "2020-01-01T00:00:00Z"});
+    let older =
+        json!({"auths": {"r.example.com": dated, "r.example.com/team": dated, "only.example.com": dated}});
+    store(&client, "a-older", older.to_string().into_bytes()).await;
+    store(&client, "newer", payload(&[("r.example.com", "valid")])).await;
+
+    let node = Machine::with(&cluster, &tenant, "pull").await;
+    for (image, expected) in [
+        ("r.example.com/app", "valid"),
+        ("r.example.com/team/app", "dated"),
+        ("only.example.com/app", "dated"),
+    ] {
+        assert_eq!(node.ask_provider(&[], image).await.password(), Some(expected), "{image}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
