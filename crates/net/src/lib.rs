@@ -39,7 +39,7 @@ use pi_runtime::time::now_ms;
 use tokio_rustls::TlsAcceptor;
 
 pub use connect::{Connector, Mismatch};
-pub use listen::{Acceptor, incoming};
+pub use listen::{Acceptor, Keepalive, incoming};
 pub use pi_auth::pem;
 pub use pi_auth::tls::{ClientAuth, Error, Expected, Expiry, Pair, Paths, PeerIdentity, ServerAuth};
 pub use refused::Refused;

@@ -49,21 +49,36 @@ impl Acceptor {
     }
 }
 
-/// Yields a listener's connections after their handshakes, for a tonic server. `keepalive` is the
-/// idle time before TCP keepalive probes. `name` identifies the listener in logs.
+/// How the kernel detects a dead or hung client.
+#[derive(Clone, Copy, Debug)]
+pub struct Keepalive {
+    /// The idle time before TCP keepalive probes.
+    pub idle: Duration,
+    /// How long the client may take none of the waiting data. HTTP/2's pings cannot close such a
+    /// connection, because they wait behind that data.
+    pub stall_timeout: Duration,
+}
+
+/// Yields a listener's connections after their handshakes, for a tonic server. `name` identifies
+/// the listener in logs.
 pub fn incoming(
     listener: Listener,
-    keepalive: Option<Duration>,
+    keepalive: Option<Keepalive>,
     acceptor: Acceptor,
     name: &'static str,
 ) -> impl futures::Stream<Item = Result<Stream, Infallible>> + Send {
     let refused = Arc::new(RefusalLog::default());
     let permits = Permits::new(CONNECTIONS_PER_ADDRESS_MAX);
     listener
-        .incoming(keepalive)
+        .incoming(keepalive.map(|it| it.idle))
         .filter_map(move |socket| or_pause(name, socket))
         .map(move |socket| {
             let (acceptor, refused) = (acceptor.clone(), refused.clone());
+            if let Some(Keepalive { stall_timeout, .. }) = keepalive {
+                // Fails only for a socket that is already closed.
+                _ = socket.set_stall_timeout(stall_timeout);
+            }
+
             let remote = socket.peer_addr().ok();
             // Checked before the costly handshake. A socket without an address is already closed.
             let permit = remote.map(|remote| permits.take(remote.ip()));

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use pi_net::trace::Traces;
-use pi_net::{ClientAuth, Expected, Listener, Security};
+use pi_net::{ClientAuth, Expected, Keepalive, Listener, Security};
 use pi_proto::admin::v1::admin_server::AdminServer;
 use pi_proto::admin::v1::credentials_server::CredentialsServer;
 use pi_proto::admin::v1::dry_runs_server::DryRunsServer;
@@ -152,7 +152,9 @@ pub(crate) async fn serve(
     let limits = config.plain.limits;
     let gateways = ClientAuth::Required(Expected::gateway(&config.identity.cluster));
     let acceptor = security.acceptor(gateways).context("cannot set up TLS for client connections")?;
-    let incoming = pi_net::incoming(listener, Some(KEEPALIVE_EVERY), acceptor, "client_listen");
+    // The pages for a hung gateway keep their permits until its connection is closed.
+    let keepalive = Keepalive { idle: KEEPALIVE_EVERY, stall_timeout: KEEPALIVE_EVERY + KEEPALIVE_TIMEOUT };
+    let incoming = pi_net::incoming(listener, Some(keepalive), acceptor, "client_listen");
     // While the node pauses, all new watches may expire. Other clients share their connection.
     let pending_resets_max = limits.streams_per_connection_max.max(PENDING_RESETS_MIN);
     let server = Server::builder()
