@@ -96,10 +96,11 @@ pub(crate) enum ClusterCommand {
     Restart(RestartArgs),
     /// Replace a region by a backup, on machines or in Kubernetes
     ///
-    /// Every change after the backup is lost. The command asks before it stops a node. It saves a
-    /// backup of a region that still answers, and keeps the old nodes' data on their disks. The
-    /// restored region needs new node ids, and the command prints the lines to write into the file.
-    /// If it is interrupted, run it again.
+    /// Every change after the backup is lost, except the revocations of credentials that the
+    /// command can find. It asks before it stops a node. It saves a backup of a region that still
+    /// answers, and keeps the old nodes' data on their disks. The restored region needs new node
+    /// ids, and the command prints the lines to write into the file. If it is interrupted, run it
+    /// again.
     ///
     /// On machines, it first rehearses the restore. To only practise there, use --drill with the
     /// unchanged file. With `kubernetes.gitops`, it asks for two commits, and waits for each.

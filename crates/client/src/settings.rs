@@ -312,7 +312,13 @@ impl Settings {
 
     /// Whether `key` is the caller's own access key.
     pub fn acts_with(&self, key: &str) -> bool {
-        matches!(&self.identity, Identity::Keys { access_key: Some(own), .. } if own.expose() == key)
+        self.access_key() == Some(key)
+    }
+
+    /// The caller's own access key, unless it logs in with a token. It is not validated.
+    pub fn access_key(&self) -> Option<&str> {
+        let Identity::Keys { access_key: Some(own), .. } = &self.identity else { return None };
+        Some(own.expose())
     }
 
     /// The namespace, if one is set explicitly.

@@ -22,6 +22,7 @@ pub mod phrases;
 pub mod plan;
 mod ports;
 pub mod restore;
+pub mod revocations;
 pub mod stages;
 #[cfg(test)]
 mod tests;

@@ -69,6 +69,7 @@ mod validate;
 /// Everything that parses requests or stored bytes, for the offline commands, the fuzzer and the
 /// simulation.
 pub mod parsers {
+    pub use crate::audit::amendments;
     pub use crate::listing::{List, Watch, tokens};
     pub use crate::operations::anchor::anchors;
     pub use crate::operations::backup::file as backup;

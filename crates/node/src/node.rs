@@ -110,6 +110,7 @@ async fn run_on(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> a
     let metrics = Arc::new(Metrics::new(&config.identity, replica.metrics()));
     let sealing = Arc::new(Sealing::new(Monitor::new(metrics.counted(kms), config.seal.windows())));
     let audit = crate::audit::start(&config)?;
+    audit.record_amendments(&config.plain.data_dir).await;
     let local = Local { sealing, audit, disk: Arc::new(Disk::new(&config.plain.disk)), security };
     let services = services(&config, &replica, &network, &local, &shutdown);
     let Services { core, operations, .. } = &services;

@@ -22,14 +22,14 @@ pub(crate) fn totals(view: &impl StateView) -> io::Result<(u64, [u8; 16])> {
 
 /// A running digest and count of pairs in key order.
 #[derive(Default)]
-pub(crate) struct PairsDigest {
+pub struct PairsDigest {
     hash: Xxh3,
     keys: u64,
 }
 
 impl PairsDigest {
     /// Adds a pair. The lengths are hashed too, to cover the boundary between key and value.
-    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
+    pub fn add(&mut self, key: &[u8], value: &[u8]) {
         self.hash.update(&(key.len() as u64).to_be_bytes());
         self.hash.update(&(value.len() as u64).to_be_bytes());
         self.hash.update(key);
@@ -37,7 +37,8 @@ impl PairsDigest {
         self.keys += 1;
     }
 
-    pub(crate) fn totals(&self) -> (u64, [u8; 16]) {
+    /// The number of pairs so far, and their digest.
+    pub fn totals(&self) -> (u64, [u8; 16]) {
         (self.keys, self.hash.digest128().to_be_bytes())
     }
 }

@@ -12,6 +12,7 @@
 //! | `.before-restore/` | earlier data that an operator has set aside; never read or changed |
 //! | `.set-aside/` | the data of earlier nodes, which `pi-region install --set-aside` has moved |
 //! | `restored-from` | names the backup that `pi-region restore` has filled the directory with |
+//! | `restored-amendments` | the restore's changes to credentials, until the audit trail has them |
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write};

@@ -35,5 +35,6 @@ pub mod rocks;
 mod tests;
 
 #[cfg(feature = "rocksdb")]
+pub use digest::PairsDigest;
 pub use error::Error;
 pub use position::PurgeLimit;

@@ -59,10 +59,16 @@ pub(super) async fn describe(what: &str, file: &Path, backup: &Path) -> Result<P
 
 /// Runs `pi-region` on this machine: the one beside `pi`, or else the one on `PATH`.
 pub(super) async fn run(words: &[&OsStr]) -> Result<Printed> {
+    run_with(words, Stdio::null(), Stdio::piped()).await
+}
+
+/// Like [`run`], with this standard input and output.
+pub(super) async fn run_with(words: &[&OsStr], input: Stdio, output: Stdio) -> Result<Printed> {
     let beside =
         std::env::current_exe().ok().map(|pi| pi.with_file_name(PROGRAM)).filter(|path| path.exists());
     let mut command = Command::new(beside.unwrap_or_else(|| PROGRAM.into()));
-    let output = command.args(words).stdin(Stdio::null()).output().await.map_err(|cause| {
+    command.args(words).stdin(input).stdout(output).stderr(Stdio::piped());
+    let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|cause| {
         Failure::local(format!(
             "cannot run pi-region: {}. Install the package pi-secrets on this machine, too. It starts no server",
             pi_client::plain(&cause)

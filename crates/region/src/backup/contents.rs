@@ -1,7 +1,8 @@
 //! Reads what a backup holds, and lists for the operator what a restore brings back.
 //!
-//! A restore undoes later revocations and purges, and the backup cannot show which. So the list has
-//! all valid credentials, each tenant's payload counts, and the commands to review them.
+//! A restore undoes later purges, and by hand also revocations, and the backup cannot show which.
+//! So the list has all valid credentials, each tenant's payload counts, and the commands to review
+//! them.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Seek as _};
@@ -60,6 +61,26 @@ impl Input {
         file.rewind()?;
         Ok(Self { file, ..self })
     }
+
+    /// Reads the backup to its end, and keeps the pairs of its inventory.
+    pub(crate) fn scan(&self) -> anyhow::Result<(Metadata, InventoryBuilder)> {
+        let mut inventory = InventoryBuilder::default();
+        let mut add = |key: &[u8], value: &[u8]| {
+            inventory.add(key, value);
+            Ok(())
+        };
+        let about = Backup::open(BufReader::new(&self.file)).and_then(|backup| backup.pairs(&mut add));
+        Ok((about.context(self.name.clone())?, inventory))
+    }
+}
+
+/// What a restore does with the revocations after its backup.
+#[derive(Clone, Copy)]
+pub(crate) enum Revocations {
+    /// `pi cluster restore` makes them again.
+    Kept,
+    /// `pi-region restore` alone knows only the backup.
+    Undone,
 }
 
 /// A backup that was read to its end and is intact.
@@ -75,14 +96,9 @@ impl Contents {
     }
 
     /// Verifies an open backup.
-    pub(crate) fn of(Input { file, name }: &Input) -> anyhow::Result<Self> {
-        let mut inventory = InventoryBuilder::default();
-        let mut add = |key: &[u8], value: &[u8]| {
-            inventory.add(key, value);
-            Ok(())
-        };
-        let about = Backup::open(BufReader::new(file)).and_then(|backup| backup.pairs(&mut add));
-        Ok(Self { about: about.context(name.clone())?, inventory: inventory.finish().context(name.clone())? })
+    pub(crate) fn of(input: &Input) -> anyhow::Result<Self> {
+        let (about, inventory) = input.scan()?;
+        Ok(Self { about, inventory: inventory.finish().context(input.name.clone())? })
     }
 
     /// Identifies the backup's data: backups with equal ids restore the same region.
@@ -113,7 +129,7 @@ impl Contents {
     }
 
     /// Lists the credentials and payloads that a restore at `now_ms` makes usable.
-    pub(crate) fn what_comes_back(&self, now_ms: i64) -> String {
+    pub(crate) fn what_comes_back(&self, revocations: Revocations, now_ms: i64) -> String {
         let Inventory { keeps_history, holdings, credentials, .. } = &self.inventory;
         let region = &self.about.manifest.region;
         let (warning, time) = (self.warning(), self.data_time());
@@ -126,18 +142,32 @@ impl Contents {
         let secrets: u64 = holdings.iter().map(|holding| u64::from(holding.secrets)).sum();
         let versions: u64 = holdings.iter().map(|holding| u64::from(holding.versions)).sum();
         let history = if *keeps_history { "on" } else { "off" };
+        let (undone, validity, review) = match revocations {
+            Revocations::Kept => (
+                "purges. It keeps the later revocations that it can find, and lists them before it stops a node",
+                "in the backup",
+                String::new(),
+            ),
+            Revocations::Undone => (
+                "revocations and purges",
+                "with these roles, even if they were deleted or disabled or lost roles later",
+                format!(
+                    "- Review the credentials: `pi credential list`. One that differs between regions has \
+                     several rows.\n\
+                     - Revoke again: `pi credential delete ACCESS_KEY -r {region}`, or with `disable` or \
+                     `set-roles`.\n"
+                ),
+            ),
+        };
         format!(
-            "{warning}A restore undoes every change after {time}, including revocations and purges.\n\
-             {} credential(s) are valid with these roles, even if they were deleted or disabled or lost \
-             roles later:\n\
+            "{warning}A restore undoes every change after {time}, including {undone}.\n\
+             {} credential(s) are valid {validity}:\n\
              {}\
              {secrets} secret(s) and {versions} earlier payload(s) come back, even if they were deleted or \
              purged later:\n\
              {}\
              History is {history}. Once the region runs:\n\
-             - Review the credentials: `pi credential list`. One that differs between regions has several \
-             rows.\n\
-             - Revoke again: `pi credential delete ACCESS_KEY -r {region}`, or with `disable` or `set-roles`.\n\
+             {review}\
              - Ask the tenants to review their secrets (`pi secret list -A -r {region}`), and to repeat \
              their updates, deletes and purges.\n",
             valid.len(),

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use pi_node::config::{Checked, Identity};
+use pi_node::parsers::amendments;
 use pi_node::parsers::backup::Backup;
 use pi_raft::store::Store as _;
 use pi_raft::types::Membership;
@@ -25,7 +26,7 @@ use pi_storage::rocks::RocksStore;
 use pi_types::phrases::{NO_CHANGE, NO_CHANGE_CLAUSE};
 use uuid::Uuid;
 
-use super::contents::{Contents, Input};
+use super::contents::{Contents, Input, Revocations};
 use super::key;
 use crate::setup::install::MARKER_FILE;
 
@@ -76,7 +77,7 @@ pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyh
         Members::AsBefore => former_voters(before, config.identity.node_id)?,
     };
 
-    let comes_back = contents.what_comes_back(now_ms());
+    let comes_back = contents.what_comes_back(Revocations::Undone, now_ms());
     if options.dry_run {
         check_key(config, &contents, options)?;
         return Ok(format!("would restore {about}\n{comes_back}{NO_CHANGE_CLAUSE} (dry run)\n"));
@@ -125,8 +126,11 @@ pub(super) fn write(
     // This marks the directory, so that no node starts on it until the new Raft group is complete.
     let store = RocksStore::begin_restore(dir, &expected, new_group())?;
     fill(&store, &input.file)?;
-    files::replace(&dir.join(RESTORED_FROM_FILE), contents.id().as_bytes(), &|_| Ok(()))
-        .with_context(|| format!("cannot write to {}", dir.display()))?;
+    for (name, text) in [(RESTORED_FROM_FILE, &contents.id()), (amendments::FILE, &contents.about.amendments)]
+    {
+        files::replace(&dir.join(name), text.as_bytes(), &|_| Ok(()))
+            .with_context(|| format!("cannot write to {}", dir.display()))?;
+    }
 
     // This node's entry has the id of its new store, and its configured addresses.
     members.insert(config.identity.node_id, Member { store: store.id(), ..config.member.clone() });

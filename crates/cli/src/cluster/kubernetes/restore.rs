@@ -3,10 +3,12 @@
 //! with the lowest id, the *first node*, gets the backup. The steps are:
 //!
 //! 1. Run the checks of `deploy`, show the consequences, and ask to confirm.
-//! 2. Generate, and save a backup of the old region if it answers.
+//! 2. Generate, and save a backup of the old region if it answers. Make the later revocations in a
+//!    copy of the backup (`revocations`).
 //! 3. Hold the first node. The chart's hook stops the old nodes, and keeps their volumes.
-//! 4. Restore the backup in the held pod.
-//! 5. End the hold. The chart's Job starts the first node, and adds the others.
+//! 4. Restore that copy in the held pod.
+//! 5. End the hold. The chart's Job starts the first node, and adds the others. Replace the
+//!    backup's encryption seed.
 //!
 //! A repeated command starts over unless step 4 has finished, which [`restore::stage`] decides.
 //! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones
@@ -16,6 +18,7 @@
 //! asks the pods of all new nodes, and restores only if none of them reports data.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 
 use futures::future::join_all;
 use pi_cluster_file::Kubernetes;
@@ -33,10 +36,11 @@ use crate::cluster::file::region::FileRegion;
 use crate::cluster::file::{ClusterFile, record};
 use crate::cluster::generator::{self, Generator, Preview};
 use crate::cluster::options::RestoreArgs;
-use crate::cluster::restore::advice::Advice;
-use crate::cluster::restore::{RESTORE_FACTOR, confirm, generate_options, read_backup, undo};
+use crate::cluster::restore::advice::{Advice, Knowledge};
+use crate::cluster::restore::revocations::{OldRegion, Revocations, check_forced};
+use crate::cluster::restore::{RESTORE_FACTOR, confirm, generate_options, read_backup, seed, undo};
 use crate::cluster::workload::pod_name;
-use crate::context::{Context, unreadable};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 /// One run of the command.
@@ -179,7 +183,7 @@ impl Restore<'_> {
         let checked = self.check(held.clone(), &preview, cx).await?;
         drop(preview);
 
-        let answers = self.print_consequences(cx).await?;
+        let old = self.print_consequences(cx).await?;
         if cx.dry_run.is_set() {
             cx.line(format!("region/{} would be restored (dry run)", region.name));
             return Ok(());
@@ -188,18 +192,18 @@ impl Restore<'_> {
 
         self.change(cx, async {
             self.generator.generate(&generate_options(region, self.args.backup()), cx).await?;
-            if answers {
-                let members =
-                    self.release.leader.iter().flat_map(|seen| seen.members.keys().copied()).collect();
-                undo::save(file, region, &members, self.args.ca_key.as_deref(), &file.operator_context(cx))
-                    .await;
-            }
+            let members = &self.release.leader.iter().flat_map(|seen| seen.members.keys().copied()).collect();
+            let (args, backup, operator) = (self.args, &self.backup, file.operator_context(cx));
+            let revocations = Revocations { file, region, args, backup, old, members, cx: &operator };
 
-            cx.changes.record_setup();
-            self.release.create_namespace(&[]).await?;
-            self.release.hold(&held, &checked.rendered, cx).await?;
-            self.restore_data(cx).await?;
-            self.finish("", cx).await
+            let hold = async {
+                cx.changes.record_setup();
+                self.release.create_namespace(&[]).await?;
+                self.release.hold(&held, &checked.rendered, cx).await
+            };
+            let amended = revocations.keep_until(Box::pin(hold)).await?;
+            self.restore_data(amended.file, cx).await?;
+            self.finish("", cx).await.map(|()| amended.knowledge)
         })
         .await
     }
@@ -216,29 +220,35 @@ impl Restore<'_> {
         self.change(cx, async {
             self.generator.generate(&generator::after_restore(), cx).await?;
             self.release.apply_secrets(cx).await?;
-            self.finish(" by an earlier run", cx).await
+            self.finish(" by an earlier run", cx).await.map(|()| Knowledge::Partial)
         })
         .await
     }
 
-    /// Runs the steps that change something, and prints the tasks.
-    async fn change(&self, cx: &Context, steps: impl Future<Output = Result>) -> Result {
-        let outcome = program::until_interrupted(steps).await;
+    /// Runs the `steps` that restore the region, replaces its seed, and prints the tasks.
+    async fn change(&self, cx: &Context, steps: impl Future<Output = Result<Knowledge>>) -> Result {
+        let Release { file, region, .. } = self.release;
+        let mut restored = None;
+        let outcome = program::until_interrupted(async {
+            restored = Some(steps.await?);
+            seed::replace(file, region, &self.backup, &file.operator_context(cx)).await
+        })
+        .await;
 
         // A repeated run finds the objects already changed, so a failed one must name these tasks
         // too.
         let mut tasks = Vec::from_iter(self.release.gateway_dns_task());
         tasks.extend(self.generator.tasks());
-        if outcome.is_ok() {
-            tasks.extend(self.tasks(cx));
+        if let Some(knowledge) = restored {
+            tasks.extend(self.tasks(knowledge, cx));
         }
         generator::print_tasks(&tasks, cx);
         outcome
     }
 
-    /// Prints where the restore acts, what is lost and what comes back. Returns whether any node of
-    /// the old region answers, so that a backup of it can be tried.
-    async fn print_consequences(&self, cx: &Context) -> Result<bool> {
+    /// Prints where the restore acts, what is lost and what comes back. Refuses a region whose
+    /// pods are ready, but that cannot be saved.
+    async fn print_consequences(&self, cx: &Context) -> Result<OldRegion> {
         let Release { file, region, kubectl, objects, has_namespace, leader, .. } = &self.release;
         let name = &region.name;
         let old_nodes =
@@ -253,6 +263,12 @@ impl Restore<'_> {
                 status.iter().flat_map(|it| &it.nodes).flat_map(|it| &it.status).map(|it| it.revision).max();
         }
         let answers = leader.is_ok() || revision.is_some();
+        if let Err(cause) = leader
+            && !answers
+            && self.release.serves()
+        {
+            check_forced(region, self.args, cause)?;
+        }
 
         cx.line(format!("The restore replaces region {name} in {kubectl}."));
         cx.text(&format!("The backup: {}\n{}", self.backup.summary, self.backup.what_comes_back));
@@ -271,7 +287,8 @@ impl Restore<'_> {
             ));
             if self.release.is_gitops {
                 cx.line(
-                    "Its changes between that backup and your commit stay only on the old volumes."
+                    "Its changes between that backup and your commit stay only on the old volumes, except for \
+                     the revocations made while this command waits."
                         .to_owned(),
                 );
             }
@@ -284,11 +301,16 @@ impl Restore<'_> {
                  have survived, and what else it had: {GUIDES}/kubernetes-backups.md#if-the-namespace-is-lost"
             ));
         }
-        Ok(answers)
+
+        Ok(match answers {
+            true if self.release.serves() => OldRegion::Serves,
+            true => OldRegion::Answers,
+            false => OldRegion::Silent,
+        })
     }
 
     /// Step 4.
-    async fn restore_data(&self, cx: &Context) -> Result {
+    async fn restore_data(&self, backup: File, cx: &Context) -> Result {
         let Release { file, region, kubectl, .. } = &self.release;
         let objects =
             kubectl.objects().await.map_err(|failure| self.release.failed("list the pods", &failure))?;
@@ -306,11 +328,10 @@ impl Restore<'_> {
             _ => {}
         }
 
-        let path = self.args.backup();
         let pod =
             objects.named(POD, &pod_name(self.first)).ok_or_else(|| self.not_restored(&"its pod is gone"))?;
         let mut restore = kubectl.pi_region(pod, &["restore", "--config", NODE_CONFIG, "--alone", "-"]);
-        restore.stdin(std::fs::File::open(path).map_err(unreadable(path.display()))?);
+        restore.stdin(backup);
 
         let printed = program::run(&mut restore, file.wait.saturating_mul(RESTORE_FACTOR)).await;
         printed.map_err(|failure| self.not_restored(&failure))?.err.lines().for_each(|line| cx.show(line));
@@ -352,7 +373,7 @@ impl Restore<'_> {
     }
 
     /// The tasks after a restore that has finished.
-    fn tasks(&self, cx: &Context) -> Vec<String> {
+    fn tasks(&self, knowledge: Knowledge, cx: &Context) -> Vec<String> {
         let Release { file, region, kubectl, objects, .. } = &self.release;
         let (path, name) = (file.quoted_path(), &region.name);
         let mut tasks = Vec::new();
@@ -361,7 +382,7 @@ impl Restore<'_> {
                 "Give the other regions' gateways the new nodes: `pi cluster deploy -f {path}`"
             ));
         }
-        tasks.extend(self.advice.tasks(&BTreeSet::new()));
+        tasks.extend(self.advice.tasks(&BTreeSet::new(), knowledge));
 
         // If a rotation of the seal key is under way, its last step retires the backup's key too.
         if self.backup.needs_retired_key && !self.backup.is_rotating {

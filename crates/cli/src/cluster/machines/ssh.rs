@@ -126,6 +126,12 @@ impl Machine<'_> {
         self.call(&["sh", "-c", AS_ROOT, "sh"], words, first.as_bytes().chain(file)).await
     }
 
+    /// Like [`Self::run`], for a file that is already open.
+    pub(super) async fn run_with_file(self, words: &[&str], input: std::fs::File) -> Result<Printed> {
+        let input = tokio::fs::File::from_std(input);
+        self.call(&["sh", "-c", AS_ROOT, "sh"], words, input).await?.ok_or_else(too_old)
+    }
+
     /// Fails if the machine accepts no login.
     pub(super) async fn log_in(self) -> Result {
         self.call(&[], &["true"], tokio::io::empty()).await.map(drop)

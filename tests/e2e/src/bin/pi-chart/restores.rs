@@ -27,9 +27,12 @@ pub async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
     restore(site).await
 }
 
-/// The region serves, but has a secret that the backup lacks.
+/// The region serves, but has a secret that the backup lacks. A key was revoked after the backup.
 pub async fn replace_wrong_data(site: &mut Site<'_>) -> Result<()> {
+    site.run("pi credential create leaked --tenant acme --role read -r us-central1 --output ~/leaked.yaml")
+        .await?;
     let kept = back_up_and_spoil(site).await?;
+    site.run("pi credential delete acme:leaked -r us-central1").await?;
     write_new_ids(site).await?;
 
     let backups = "find . -name '*.pibackup' | wc -l";
@@ -38,6 +41,8 @@ pub async fn replace_wrong_data(site: &mut Site<'_>) -> Result<()> {
     let after: usize = site.output(backups).await?.trim().parse()?;
     ensure!(after == before + 1, "the restore has saved no backup of the replaced data");
     check_restored(site, &kept).await?;
+    site.refused("pi --config ~/leaked.yaml secret list -r us-central1", "is disabled").await?;
+    site.run("pi credential delete acme:leaked -r us-central1 && rm ~/leaked.yaml").await?;
 
     // A repeated command must keep what was written after the restore.
     backups::create_secret(site, "later").await?;

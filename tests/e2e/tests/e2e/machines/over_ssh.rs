@@ -9,6 +9,7 @@ mod reach;
 mod rehearsal;
 mod repeated_restore;
 mod restore;
+mod revocations;
 mod sudo;
 
 use std::collections::BTreeSet;

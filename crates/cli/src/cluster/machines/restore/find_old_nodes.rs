@@ -102,7 +102,12 @@ impl<'a> OldNodes<'a> {
 
     /// Whether a node on a dropped machine reports that it is ready to serve.
     pub(super) async fn any_is_ready(&self) -> bool {
-        join_all(self.dropped_hosts().iter().map(|host| self.reports_ready(host))).await.contains(&Some(true))
+        self.any_is_ready_on(&self.dropped_hosts()).await
+    }
+
+    /// Whether a node on one of `hosts` reports that it is ready to serve, which needs a leader.
+    pub(super) async fn any_is_ready_on(&self, hosts: impl IntoIterator<Item = &Host>) -> bool {
+        join_all(hosts.into_iter().map(|host| self.reports_ready(host))).await.contains(&Some(true))
     }
 
     /// Looks at the machines that had an old node, but get no new one. Fails if a node runs there

@@ -160,7 +160,7 @@ impl<'a> Source<'a> {
     /// node's machine shows. Fails if a dry run fails, as it does if the KMS lacks the key.
     async fn opens_on_old_node(&self, old: &Replaced) -> Result<bool> {
         for host in &old.hosts {
-            let printed = self.restore_on(self.file.machine(host), &["--dry-run"]).await?;
+            let printed = self.try_on(self.file.machine(host)).await?;
             if has_checked_key(&printed) {
                 return Ok(true);
             }

@@ -2,6 +2,7 @@
 //! it on a machine. The file stays on the operator's computer, and is sent over `ssh` as the
 //! standard input of `pi-region restore`.
 
+use std::fs::File;
 use std::path::Path;
 
 use pi_cluster_file::restore::Backup;
@@ -12,6 +13,7 @@ use super::super::ssh::{Machine, NODE};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::pi_region::Printed;
 use crate::cluster::restore::{self, RESTORE_FACTOR};
+use crate::context::unreadable;
 use crate::failure::{Failure, Result};
 
 /// Runs `pi-region` as the node's user.
@@ -48,16 +50,13 @@ impl<'a> Source<'a> {
         self.region.nodes.values().map(|node| self.file.machine(&node.host)).collect()
     }
 
-    /// Runs `pi-region restore` with the machine's installed configuration. `--alone` makes its
-    /// node the region's only member, and `-` reads the backup from standard input.
-    pub(super) async fn restore_on(&self, machine: Machine<'_>, options: &[&str]) -> Result<Printed> {
-        let command = ["restore", "--config", NODE_CONFIG, "--alone"];
-        with_restore_timeout(machine)
-            .run(&[AS_NODE, &command, options, &["-"]].concat(), Some(self.path))
-            .await
+    /// Runs a dry run of `pi-region restore` with the machine's installed configuration.
+    pub(super) async fn try_on(&self, machine: Machine<'_>) -> Result<Printed> {
+        let backup = File::open(self.path).map_err(unreadable(self.path.display()))?;
+        restore_on(machine, backup, &["--dry-run"]).await
     }
 
-    /// Checks that the login may run `pi-region` as the node's user, as [`Self::restore_on`] does.
+    /// Checks that the login may run `pi-region` as the node's user, as [`restore_on`] does.
     /// The rules of sudo may not allow `runuser`, and no earlier step would show that.
     pub(super) async fn try_runuser(&self, machine: Machine<'_>) -> Result {
         let tried = machine.run(&[AS_NODE, &["--version"]].concat(), None).await;
@@ -68,6 +67,13 @@ impl<'a> Source<'a> {
             ))
         })
     }
+}
+
+/// Runs `pi-region restore` with the machine's installed configuration. `--alone` makes its node
+/// the region's only member, and `-` reads the backup from standard input.
+pub(super) async fn restore_on(machine: Machine<'_>, backup: File, options: &[&str]) -> Result<Printed> {
+    let command = ["restore", "--config", NODE_CONFIG, "--alone"];
+    with_restore_timeout(machine).run_with_file(&[AS_NODE, &command, options, &["-"]].concat(), backup).await
 }
 
 /// The machine, with the time that a restore needs.

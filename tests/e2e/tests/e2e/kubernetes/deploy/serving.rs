@@ -129,6 +129,44 @@ async fn a_restore_needs_new_ids_the_right_installation_and_a_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_saves_the_revocations_until_the_old_nodes_stop() {
+    in_sandbox(async |sandbox| {
+        let (_region, operator) = serving_region(sandbox).await;
+        operator
+            .ok("export PI_CONFIG=config
+                 for name in early late; do pi credential create $name --tenant acme --role pull --output ~/$name; done
+                 pi cluster backup --output us.pibackup
+                 pi credential disable acme:early")
+            .await;
+        operator.edit("nodes = [1, 2, 3]", "nodes = [4, 5, 6]\nremoved = [1, 2, 3]\nkubernetes.gitops = true");
+        let restore = "pi cluster restore -f cluster.toml -r us-central1 --chart $CHART us.pibackup --yes";
+
+        let before = operator.versions().await;
+        let unsaved = operator.run(&format!("XDG_STATE_HOME=$PWD/us.pibackup {restore}")).await;
+        assert_has(&unsaved.err, &["no backup of it can be saved", "--force"]);
+        assert_eq!(operator.versions().await, before);
+
+        // The old nodes serve while the command waits for the first commit.
+        let waited = operator
+            .ok(&format!(
+                "touch ~/log; {restore} >>~/log 2>&1 &
+                 await() {{ until [ $(grep -c \"$2\" ~/log) -ge $1 ]; do kill -0 $! || exit; sleep 0.2; done; }}
+                 trap 'kill $!; cat ~/log' EXIT
+                 await 1 'waiting for a commit'
+                 pi --config config credential delete acme:late
+                 await 2 'us-central1 saved: '"
+            ))
+            .await;
+        assert_has(&waited, &["(acme:early) comes back disabled"]);
+
+        let saved = "--saved-dir ~/.local/state/pi/before-restore/us-central1";
+        let report = operator.ok(&format!("pi-region describe amended {saved} us.pibackup </dev/null >~/copy")).await;
+        assert_has(&report, &[r#""principal":"late","text":"comes back disabled""#]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_waits_for_a_silent_new_node_only_if_that_could_ever_start() {
     in_sandbox(async |sandbox| {
         let (mut region, operator) = serving_region(sandbox).await;
