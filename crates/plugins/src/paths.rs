@@ -11,10 +11,11 @@ use crate::region::{ImageLogin, Region};
 pub(crate) async fn other_login(region: &Region, host: &ImageName, found: &ImageLogin) -> Option<String> {
     registry(&found.entry).filter(|address| address.contains('/'))?;
 
+    let is_own = region.login_secret.as_ref().is_some_and(|own| own.as_str() == found.secret);
     let keys = match region.registries().await {
         Ok(keys) => keys,
         // The role `pull` cannot list. It learns only that another secret matches the host too.
-        Err(_) if !found.reason.starts_with(ONLY_MATCH) => {
+        Err(_) if !is_own && !found.reason.starts_with(ONLY_MATCH) => {
             return Some("another secret has a login for this registry too".to_owned());
         }
         Err(_) => found.entries.clone(),

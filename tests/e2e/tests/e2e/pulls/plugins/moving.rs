@@ -80,7 +80,7 @@ async fn the_check_fails_until_its_command_has_removed_a_saved_password() {
         let check = ["pi", "integrate", program, "--check", registry];
         let checked = machine.run(&check, "").await;
         checked.exits(Exit::Error);
-        machine.ok(&["sh", "-c", checked.out.split('`').nth(1).unwrap()], "").await;
+        machine.ok(&["sh", "-c", checked.out.rsplit('`').nth(1).unwrap()], "").await;
         machine.ok(&check, "").await;
         assert_eq!(std::fs::read_to_string(machine.at(file)).unwrap().matches("Ym9iOnB3").count(), 1);
     }
