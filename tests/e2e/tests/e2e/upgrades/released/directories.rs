@@ -10,9 +10,9 @@ use pi_e2e::files::{Files, assert_unchanged, files_below};
 use pi_e2e::released::Directories;
 
 /// The releases whose fixtures have cluster directories.
-const VERSIONS: [&str; 14] = [
+const VERSIONS: [&str; 15] = [
     "0.4.0", "0.5.0", "0.6.0", "0.6.1", "0.6.2", "0.7.0", "0.7.1", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.11.1", "0.12.0", "0.13.0",
+    "0.11.1", "0.12.0", "0.13.0", "0.14.0",
 ];
 
 // The cluster directories in a release's archive.
@@ -90,8 +90,7 @@ fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
 #[test]
 #[ignore = "slow"]
 fn several_regions_in_kubernetes_get_the_same_bytes_as_from_0_8_0_and_later() {
-    for released in ["0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.11.1", "0.12.0", "0.13.0"].map(Directories::of)
-    {
+    for released in VERSIONS.into_iter().skip_while(|version| *version != "0.8.0").map(Directories::of) {
         let files = expected_files(&released, TWO_REGIONS_IN_KUBERNETES);
 
         released.generate(TWO_REGIONS_IN_KUBERNETES);
