@@ -22,7 +22,6 @@ use serde_json::Value;
 use self::access::Declaration;
 use self::field::Field;
 use self::namespace::NamespaceDocument;
-use self::source::MANIFEST_BYTES_MAX;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::{self, Kind, Object};
@@ -182,7 +181,7 @@ fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, Str
 
 /// Reads and checks every object of the files, and prints their warnings.
 pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Bundle> {
-    let sources = source::collect(paths, MANIFEST_BYTES_MAX, cx)?;
+    let sources = source::collect(paths, cx)?;
     let mut yaml_warnings = Vec::new();
     let documents = bundle(&sources, &read_object, &mut yaml_warnings);
 
@@ -205,7 +204,7 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Bundle> {
 pub(crate) fn read_headers(paths: &[PathBuf], cx: &Context) -> Result<Bundle<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|invalid| refusal(place, &invalid));
-    bundle(&source::collect(paths, MANIFEST_BYTES_MAX, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
+    bundle(&source::collect(paths, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
 }
 
 /// Concatenates the results. If any failed, returns the first errors, one per line.

@@ -131,7 +131,7 @@ async fn delete(names: &[NodeName], force: bool, session: &Session) -> Result {
         };
         Ok(Done { note, ..Done::line(format!("machine \"{name}\" deleted")) })
     };
-    session.change_each(names, None, delete).await.outcome()
+    session.change_each(names, |name| name, None, delete).await.outcome()
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ pub(crate) async fn run(args: &LabelArgs, cx: &Context) -> Result {
         async |region: Region<'_>, name: &String| retry_on_conflict(|| edit.apply(region, name)).await;
 
     let ids = Vec::from_iter(names.iter().map(|name| session.id(Kind::Secret, name)));
-    let changes = session.change_each(names, args.output.format, change);
+    let changes = session.change_each(names, |name| name, args.output.format, change);
     session.noting_other_regions(&ids, changes).await.outcome()
 }
 

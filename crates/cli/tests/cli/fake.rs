@@ -18,7 +18,6 @@ use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::status::{Quota, status};
 use tonic::{Code, Request, Response, Status};
 
-const QUOTA: usize = 8;
 /// Secrets are backdated by an hour, so that the AGE column is stable during a test.
 const HOUR_MS: i64 = 3_600_000;
 
@@ -60,6 +59,12 @@ pub struct Fake {
     /// If set, regions that are down request a retry delay above every timeout, so that the client
     /// gives up after one attempt.
     pub fails_fast: Arc<AtomicBool>,
+    /// The tenant's quota of secrets in each region.
+    pub quota: Arc<AtomicUsize>,
+    /// If set, each request for a secret whose name begins with `held` waits at this barrier.
+    pub barrier: Arc<Mutex<Option<Arc<tokio::sync::Barrier>>>>,
+    /// The number of requests to update a secret, with dry runs.
+    pub updates: Arc<AtomicUsize>,
     /// Set by the first request to create the secret `lost`, whose outcome is unknown.
     has_lost: Arc<AtomicBool>,
     revision: Arc<AtomicU64>,
@@ -77,6 +82,7 @@ impl Fake {
             state: Arc::new(Mutex::new(up.map(|it| ((*it).to_owned(), BTreeMap::new())).collect())),
             names: names.iter().map(|it| (*it).to_owned()).collect(),
             address: listener.local_addr().unwrap().to_string(),
+            quota: Arc::new(AtomicUsize::new(8)),
             ..Fake::default()
         };
         let served = fake.clone();
@@ -147,6 +153,22 @@ impl Fake {
         self.state.lock().unwrap().contains_key(region)
     }
 
+    /// Waits until a request that never completes has arrived.
+    pub fn await_hanging(&self) {
+        let until = std::time::Instant::now() + Duration::from_secs(60);
+        while !self.hanging.load(Ordering::Relaxed) {
+            assert!(std::time::Instant::now() < until, "the request arrives");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    async fn hold(&self, name: &str) {
+        let barrier = self.barrier.lock().unwrap().clone();
+        if let Some(barrier) = barrier.filter(|_| name.starts_with("held")) {
+            barrier.wait().await;
+        }
+    }
+
     fn next_revision(&self) -> u64 {
         self.revision.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -171,6 +193,7 @@ impl Secrets for Fake {
 
     async fn create(&self, request: Request<secrets::CreateRequest>) -> Reply<secrets::CreateResponse> {
         let (metadata, _, request) = request.into_parts();
+        self.hold(&request.name).await;
         let revision = if request.validate_only { 0 } else { self.next_revision() };
         if request.name == "hangs" {
             self.hanging.store(true, Ordering::Relaxed);
@@ -195,11 +218,11 @@ impl Secrets for Fake {
                 let text = format!("secret {:?} already exists", request.name);
                 return Err(status(Code::AlreadyExists, reason::SECRET_EXISTS, &text, &[]).build());
             }
-            if stored.len() >= QUOTA {
+            if stored.len() >= self.quota.load(Ordering::Relaxed) {
                 let quota = Quota {
                     subject: format!("tenant:acme region:{}", request.region),
                     metric: "secrets".to_owned(),
-                    limit: QUOTA as u64,
+                    limit: self.quota.load(Ordering::Relaxed) as u64,
                     description: String::new(),
                 };
                 let refused =
@@ -233,7 +256,7 @@ impl Secrets for Fake {
             Ok(secrets::CreateResponse {
                 secret: Some(secret),
                 quota_used,
-                quota_limit: QUOTA as u32,
+                quota_limit: self.quota.load(Ordering::Relaxed) as u32,
                 warnings,
             })
         })
@@ -241,6 +264,7 @@ impl Secrets for Fake {
 
     async fn get(&self, request: Request<secrets::GetRequest>) -> Reply<secrets::GetResponse> {
         let (metadata, _, request) = request.into_parts();
+        self.hold(&request.name).await;
         self.gets.fetch_add(1, Ordering::Relaxed);
         if request.name == "unanswered" {
             std::future::pending::<()>().await;
@@ -254,6 +278,7 @@ impl Secrets for Fake {
 
     async fn access(&self, request: Request<secrets::AccessRequest>) -> Reply<secrets::AccessResponse> {
         let (metadata, _, request) = request.into_parts();
+        self.hold(&request.name).await;
         self.with(&metadata, &request.region, |stored| {
             let found = find(stored, &request.namespace, &request.name)?;
             self.accesses.fetch_add(1, Ordering::Relaxed);
@@ -294,6 +319,8 @@ impl Secrets for Fake {
 
     async fn update(&self, request: Request<secrets::UpdateRequest>) -> Reply<secrets::UpdateResponse> {
         let (metadata, _, request) = request.into_parts();
+        self.hold(&request.name).await;
+        self.updates.fetch_add(1, Ordering::Relaxed);
         if request.name == "stalls" && !request.validate_only && !self.hanging.swap(true, Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
@@ -337,6 +364,7 @@ impl Secrets for Fake {
 
     async fn delete(&self, request: Request<secrets::DeleteRequest>) -> Reply<secrets::DeleteResponse> {
         let (metadata, _, request) = request.into_parts();
+        self.hold(&request.name).await;
         self.with(&metadata, &request.region, |stored| {
             let gone = stored
                 .remove(&key(&request.namespace, &request.name))
@@ -346,7 +374,7 @@ impl Secrets for Fake {
                 secret: Some(gone.0),
                 revision: 1,
                 quota_used,
-                quota_limit: QUOTA as u32,
+                quota_limit: self.quota.load(Ordering::Relaxed) as u32,
             })
         })
     }
@@ -411,7 +439,7 @@ impl Regions for Fake {
                 cluster: "dev".to_owned(),
                 tenant: "acme".to_owned(),
                 secrets_used: stored.len() as u32,
-                secrets_quota: QUOTA as u32,
+                secrets_quota: self.quota.load(Ordering::Relaxed) as u32,
                 healthy: true,
                 roles: vec!["admin".to_owned()],
                 version: self.versions.lock().unwrap().1.to_owned(),

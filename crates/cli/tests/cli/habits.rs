@@ -305,18 +305,9 @@ fn an_unknown_outcome_ends_with_the_command_that_completes_it() {
     assert!(command.ends_with("# with the same standard input"), "{command}");
 }
 
-/// Waits until the request for the secret `hangs` has arrived.
-fn await_hanging(fake: &Fake) {
-    let until = Instant::now() + Duration::from_secs(30);
-    while !fake.hanging.load(Ordering::Relaxed) {
-        assert!(Instant::now() < until, "the request arrives");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// Presses Ctrl-C once the request for the secret `hangs` has arrived.
 fn interrupt_hanging(fake: &Fake, child: Child) -> CommandOutput {
-    await_hanging(fake);
+    fake.await_hanging();
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::INT)
         .unwrap();
     child.wait_with_output().unwrap().into()
@@ -339,7 +330,7 @@ fn a_failed_write_is_reported_before_the_next_one_even_if_a_pod_comes_earlier() 
         let mut child = start_with_pod_first(&home, verb, "refused");
 
         // Unlike Ctrl-C, this signal leaves `pi` no time to print what it has held back.
-        await_hanging(&fake);
+        fake.await_hanging();
         child.kill().unwrap();
         CommandOutput::from(child.wait_with_output().unwrap()).reports("error: all.yaml: document 2: ");
     }

@@ -2,6 +2,7 @@
 //! `fake`.
 
 mod audit;
+mod bulk;
 mod changes;
 mod client_dry_run;
 mod compare;

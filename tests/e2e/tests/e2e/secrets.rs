@@ -1,5 +1,6 @@
 //! A tenant stores, changes, compares and tests its secrets.
 
+mod bulk;
 mod compare;
 mod expiry;
 mod exports;

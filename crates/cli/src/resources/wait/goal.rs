@@ -4,6 +4,7 @@
 use std::str::FromStr;
 
 use pi_types::pod::{ConditionStatus, POD_SCHEDULED, PULL_SECRETS_READY, Phase, Status};
+use pi_types::terminal::escaped;
 use serde_json::{Value, json};
 
 use crate::jsonpath::{self, Template};
@@ -148,7 +149,11 @@ pub(super) fn cause(status: &Status) -> String {
     messages.retain(|message| !message.is_empty());
 
     let reason = if status.reason.is_empty() { status.phase.as_str() } else { &status.reason };
-    if messages.is_empty() { reason.to_owned() } else { format!("{reason}: {}", messages.join("; ")) }
+    if messages.is_empty() {
+        reason.to_owned()
+    } else {
+        format!("{reason}: {}", escaped(&messages.join("; ")))
+    }
 }
 
 #[cfg(test)]
