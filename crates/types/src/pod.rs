@@ -136,8 +136,8 @@ impl Manifest {
         &self.warnings
     }
 
-    /// The [warnings](Self::warnings) about fields that the author probably relies on: a misspelt or
-    /// misplaced field, and `spec.nodeName`.
+    /// The [warnings](Self::warnings) about fields that the author probably relies on: a misspelt
+    /// or misplaced field, and `spec.nodeName`.
     pub fn mistakes(&self) -> &[String] {
         &self.mistakes
     }
