@@ -116,7 +116,11 @@ async fn a_timeout_is_extended_by_first_lookups_up_to_the_bound() {
     let waited = async |lookup: Duration| {
         let dns = Scripted::new();
         let work = async {
-            let name = Name { first_took: Some(lookup), ..Name::new() };
+            let name = Name {
+                first_began: Some(tokio::time::Instant::now()),
+                first_took: Some(lookup),
+                ..Name::new()
+            };
             dns.resolver.names.lock().insert(HOST.to_owned(), watch::Sender::new(name));
             std::future::pending::<()>().await;
         };
