@@ -287,8 +287,8 @@ pub(super) async fn connection(session: &Session, grant: &Grant) -> Result<Conne
     })
 }
 
-/// The default regions of a credential's holder, in the order in which a plugin asks them. `pi` acts
-/// in every listed region, so a credential that can change something gets no list of several.
+/// The default regions of a credential's holder, in the order in which a plugin asks them. `pi`
+/// acts in every listed region, so a credential that can change something gets only one.
 fn default_regions(session: &Session, grant: &Grant) -> Option<String> {
     let mut regions = session.targets.regions.clone();
     let can_change = [Role::Writer, Role::Manager].into_iter().any(|role| grant.roles().allow(role));
