@@ -10,9 +10,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pi_client::Hidden;
-use pi_types::docker_config::{IDENTITY_TOKEN_USER, LIST_SEPARATORS, Login, Logins, missing_auth_warning};
+use pi_types::docker_config::{
+    IDENTITY_TOKEN_USER, LIST_SEPARATORS, Login, Logins, ignored_dates, missing_auth_warning,
+};
 use pi_types::text::{self, NotText};
-use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, duration};
+use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, Payload, duration};
 use zeroize::Zeroizing;
 
 use self::docker_login::{LeftOut, Wanted};
@@ -181,14 +183,18 @@ fn finish(
         accepted = Accepted { rewrites: [accepted.rewrites, dated.rewrites].concat(), ..dated };
     }
 
-    if let Some(date) = pi_types::docker_config::ignored_dates(accepted.payload.expose()).pop() {
-        return Err(Failure::local(format!("{}\nNothing was changed", refusal(place, &date))));
-    }
-
     for rewrite in &accepted.rewrites {
         cx.note(&format!("note: {place} {rewrite}"));
     }
     Ok(accepted)
+}
+
+/// Refuses a date that no list or alert would show.
+pub(crate) fn check_dates(payload: &Payload) -> Result {
+    match ignored_dates(payload.expose()).pop() {
+        Some(date) => Err(Failure::local(format!("{}\nNothing was changed", refusal("--from-file", &date)))),
+        None => Ok(()),
+    }
 }
 
 /// Reads `[.dockerconfigjson=]PATH`. Returns its name for messages, and its content.

@@ -1,13 +1,12 @@
 //! Refuses a manifest with a field that Pi would ignore although the user relies on it, such as a
 //! pod's `imagePullSecret` or a malformed expiry date.
 
-use pi_client::secrets::UpdateRequest;
-
 use super::pod;
 use super::route::Routed;
 use crate::failure::{Failure, Result};
 use crate::manifest::{Content, Document};
 use crate::object::Id;
+use crate::secrets::guard::Difference;
 use crate::session::{Region, Session};
 
 /// Fails with a line for each such field of the documents.
@@ -23,7 +22,9 @@ pub(super) fn refuse<'a>(documents: impl IntoIterator<Item = &'a Document>) -> R
 pub(super) async fn refuse_unless_stored(objects: &[Routed<Document>], session: &Session) -> Result {
     for Routed { id, document, regions } in objects.iter().filter(|it| !it.document.ignored.is_empty()) {
         for name in regions {
-            if !is_stored(session.region(name), id, document).await.unwrap_or(false) {
+            // A region that is down must not stop a repetition in the others.
+            let answer = is_stored(session.region(name), id, document).await;
+            if !answer.unwrap_or_else(|failure| failure.is_outage() && regions.len() > 1) {
                 return refuse([document]);
             }
         }
@@ -39,12 +40,6 @@ fn described(document: &Document) -> impl Iterator<Item = String> {
 async fn is_stored(region: Region<'_>, id: &Id, document: &Document) -> Result<bool> {
     match &document.content {
         Content::Pod(manifest) => Ok(pod::has_manifest(&region.get_pod(id, false).await?, manifest)),
-        Content::Secret(secret) => {
-            let payload = Some(secret.payload.expose().to_vec());
-            Ok(!region
-                .validate_update(id, UpdateRequest { payload, ..UpdateRequest::default() })
-                .await?
-                .changed)
-        }
+        Content::Secret(secret) => Ok(!Difference::ask(region, id, &secret.payload).await?.has_other_bytes),
     }
 }

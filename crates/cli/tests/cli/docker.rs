@@ -153,7 +153,7 @@ fn a_failing_helper_removes_no_login() {
     let configure = |helper: &str| {
         home.file(
             ".docker/config.json",
-            &format!(r#"{{"auths":{{"r.io":{{"auth":"Yjp0d28="}}}},{helper}}}"#),
+            &format!(r#"{{"auths":{{"r.io":{{"auth":"YTp0d28="}}}},{helper}}}"#),
             0o600,
         )
     };

@@ -475,5 +475,5 @@ fn a_manifest_far_over_the_quota_is_not_sent_whole() {
         (ran.code, ran.out.lines().count(), ran.err.matches("quota exceeded").count()),
         (Exit::Partial, 8, 100)
     );
-    assert!(ran.err.ends_with("The remaining 42 objects were not sent\n"), "{}", ran.err);
+    assert!(ran.err.ends_with("42 further objects were not changed\n"), "{}", ran.err);
 }

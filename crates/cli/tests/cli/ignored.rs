@@ -55,6 +55,24 @@ fn a_malformed_or_misplaced_date_is_refused() {
     let manifest = secret_manifest("moved", &malformed);
     home.run_stdin("secret import -f -", &manifest).prints("default: secret/moved created\n").reports(FORM);
     home.run_stdin("apply -f -", &manifest).prints("secret/moved unchanged\n").reports(FORM);
+    home.run_stdin("secret update moved --from-file=-", &malformed).prints("secret/moved unchanged\n");
+}
+
+#[test]
+fn a_region_that_is_down_stops_no_repetition_in_another_but_does_stop_the_copy_of_its_export() {
+    let fake = crate::fake::Fake::start(&["eu-west1", "us-central1"], &[]);
+    fake.fails_fast.store(true, std::sync::atomic::Ordering::Relaxed);
+    let home = crate::home::home_of(&fake);
+    let manifest =
+        secret_manifest("db", &PAYLOAD.replace(r#""auths""#, r#""secrets.pi/expires":"1","auths""#));
+    home.run_stdin("secret import -f - --all-regions", &manifest).succeeded();
+    create(&home, "other", &["--docker-server=r.io", "--all-regions"]).succeeded();
+    let export = home.run("secret get other --reveal -o yaml -r eu-west1").succeeded();
+    fake.down("eu-west1");
+
+    let repeated = home.run_stdin("apply -f - --all-regions", &manifest);
+    assert_eq!(repeated.exits(Exit::Partial).out, "us-central1: secret/db unchanged\n");
+    home.run_stdin("replace -f - -r eu-west1,us-central1", &export).fails(Exit::Error, "eu-west1");
 }
 
 #[test]

@@ -2,7 +2,9 @@
 //!
 //! **Invariant:** only a file and `--renew`, which name the whole payload, can remove a login.
 
-use pi_types::docker_config::{LoginInfo, Logins, missing_auth_warning, same_registry, with_dates_of};
+use pi_types::docker_config::{
+    LoginInfo, Logins, PERSONAL_LOGINS, Personal, missing_auth_warning, same_registry, with_dates_of,
+};
 use zeroize::Zeroizing;
 
 use super::Update;
@@ -30,6 +32,9 @@ impl Update<'_> {
         }
         let dropped = old.dropped_by(&new);
         self.check_left_out(given, &dropped)?;
+        if self.mode != Mode::Replace {
+            new.iter().try_for_each(|login| self.check_owner(region, old, &login))?;
+        }
 
         let mut warnings = Vec::new();
         match self.mode {
@@ -83,6 +88,31 @@ impl Update<'_> {
                  \"access\". Nothing was changed. Use a credential with that role, or give each registry its \
                  own secret. To replace all logins, use --from-file",
                 dropped.join(", ")
+            )));
+        }
+        Ok(())
+    }
+
+    /// Refuses to give a registry another user by accident: one from Docker whom the command does
+    /// not name, or one whom the mark of a personal login would hide from all machines.
+    fn check_owner(&self, region: Region<'_>, old: &OldSecret, login: &LoginInfo<'_>) -> Result {
+        let (name, registry) = (&self.id.name, login.shown());
+        let is_other_user =
+            old.logins.find(login.address).is_some_and(|stored| stored.username != login.username);
+        if is_other_user && self.takes_stored_registries() {
+            return Err(Failure::usage(format!(
+                "Docker's login for {registry} belongs to another user than the one in secret \"{name}\" in \
+                 {region}. Nothing was changed. Name the registry to update with --docker-server"
+            )));
+        }
+
+        let is_new_login = is_other_user || !old.has_registry(login.address);
+        let sets_mark = self.annotations.as_ref().is_some_and(|it| it.as_map().contains_key(PERSONAL_LOGINS));
+        if is_new_login && !sets_mark && Personal::of(&old.secret.annotations).contains(login.address) {
+            return Err(Failure::usage(format!(
+                "secret \"{name}\" in {region} marks its login for {registry} as personal, so no machine would \
+                 get the new one. Nothing was changed. Store it in another secret, or add --merge --annotation \
+                 {PERSONAL_LOGINS}=LIST, with the registries whose logins stay personal"
             )));
         }
         Ok(())

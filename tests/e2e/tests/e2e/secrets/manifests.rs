@@ -125,7 +125,7 @@ async fn a_login_that_looks_wrong_replaces_none_until_a_person_has_stored_it() {
 
     // Only a changed login is checked.
     let login = "--docker-server=a.test --docker-username=bob --docker-password=null";
-    team.admin.line(&format!("secret update db --all-regions --force --merge {login}"), Exit::Success).await;
+    team.admin.line(&format!("secret update db --all-regions --force {login}"), Exit::Success).await;
     for verb in VERBS {
         send(&team, verb, &payload(&[("a.test", "null"), ("b.test", verb)]), Exit::Success).await;
     }

@@ -78,6 +78,8 @@ async fn dockers_private_logins_reach_no_secret() {
 
     let update = format!("{UPDATE} --from-docker-config");
     with_docker(&team, &team.pipeline, &docker, &update, Exit::Usage).await;
+    let alices = json!({"auths": {"b.test": {"username": "alice", "password": "mine"}}});
+    assert_has(&with_docker(&team, &team.admin, &alices, &update, Exit::Usage).await, &["another user"]);
     let unrelated = payload(&[("private.test", "mine")]);
     assert_has(
         &with_docker(&team, &team.admin, &unrelated, &update, Exit::Usage).await,
@@ -146,6 +148,15 @@ async fn labels_and_annotations_are_dropped_only_on_request_and_those_of_pi_neve
     let metadata = team.metadata().await;
     assert_eq!(metadata["labels"], json!({"new": "3"}));
     assert_eq!(metadata["annotations"], json!({"new": "3", "secrets.pi/personal-logins": "a.test"}));
+
+    // The mark would hide the login of another user.
+    let robot = format!("{UPDATE} --docker-server=a.test --docker-username=robot --docker-password=second");
+    assert_has(&team.admin.line(&robot, Exit::Usage).await, &["as personal"]);
+    team.admin
+        .line(&format!("{robot} --merge --annotation secrets.pi/personal-logins="), Exit::Success)
+        .await;
+    let pulled = team.admin.run_plugin("docker-credential-pi", &["get"], "a.test").await.unwrap();
+    assert_eq!(pulled.json()["Secret"], "second");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
