@@ -107,6 +107,24 @@ async fn an_outdated_export_is_applied_only_if_it_changes_no_login() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_from_before_a_rotation_is_told_both_steps_at_once() {
+    let team = Team::start("manifest-two-steps").await;
+    team.create(&payload(&[("a.test", "first")]), "").await;
+    let mut export = team.admin.json(&["secret", "get", "db", "--reveal"]).await;
+    team.admin.line(&format!("{ROTATE}=second"), Exit::Success).await;
+
+    let apply = format!("apply -r {US} -f {}", team.save("export.json", &export));
+    let unmark = "--merge --annotation secrets.pi/rotated=";
+    assert_has(&team.pipeline.line(&apply, Exit::Error).await, &["remove metadata.resourceVersion", unmark]);
+
+    export["metadata"].as_object_mut().unwrap().remove("resourceVersion");
+    team.save("export.json", &export);
+    team.admin.line(&format!("secret update db -r {US} {unmark}"), Exit::Success).await;
+    team.pipeline.line(&apply, Exit::Success).await;
+    assert_eq!(team.passwords_in(US).await["a.test"], "first");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_that_looks_wrong_replaces_none_until_a_person_has_stored_it() {
     let team = Team::start("manifest-faults").await;
     team.create(&payload(&[("a.test", "first")]), "").await;
