@@ -104,5 +104,5 @@ fn refusal(region: &Region, users: &[Credential], cx: &Context) -> Failure {
 
     // A printed error gets only the typed options, which lack the `config` beside the cluster file.
     let completed = cx.typed.complete_quoted(&text, Audience::User);
-    Failure::local(if completed.contains("`pi --config ") { completed } else { text })
+    Failure::local(if completed.contains(" --config ") { completed } else { text })
 }

@@ -228,7 +228,7 @@ async fn apply_never_enables_what_an_operator_disabled() {
     }
 
     site.run("credential enable ci", Exit::Success).await;
-    for command in ["apply", "diff"] {
+    for command in ["apply -r us-central1", "diff -r us-central1"] {
         assert_has(&site.with(command, &exported, Exit::Error).await, &["credential disable zeta:ci"]);
     }
     assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");

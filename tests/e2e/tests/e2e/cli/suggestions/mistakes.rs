@@ -104,7 +104,7 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi pod get missing", Exit::Error, "not found"),
     mistake("pi secret create db --from-file=login.json", Exit::Error, "already exists").with(&[("FILE", "login.json")]),
     mistake("pi pod create web --image=r.example.com/web", Exit::Error, "already exists").repaired(),
-    mistake("pi apply -f regions.yaml", Exit::Error, "for several regions"),
+    mistake("pi apply -f regions.yaml -r us-central1", Exit::Error, "for several regions"),
     mistake("pi secret update db -l team=db --expect-revision 1", Exit::Error, "has been modified"),
     mistake("pi secret create db --docker-server=r.example.com --docker-username=bob --docker-password=null --dry-run=client -o yaml | pi apply -f -", Exit::Error, "placeholder")
         .with(&[("REGISTRY", "r.example.com")]),

@@ -98,11 +98,14 @@ impl Site {
 
         self.operator.must_run("pi --config config cluster set-quota acme --secrets 12 -r eu-west1");
         self.registry.set_password("bob", "new-password").unwrap();
-        self.tenant.must_run(
-            "pi credential create ci --tenant acme --role pull -r eu-west1 --output ci.yaml
-            echo new-password | tee new-password |
+        self.tenant
+            .must_run("pi credential create ci --tenant acme --role pull -r eu-west1 --output ci.yaml");
+        // The other user's logins keep the old password.
+        let rotated = self.tenant.run(
+            "echo new-password | tee new-password |
                 pi secret rotate regcred --docker-server=registry.example.com --docker-password-stdin -r eu-west1",
         );
+        assert_eq!(rotated.failures, [7]);
         self.puller.must_run(PULL);
     }
 

@@ -150,6 +150,9 @@ fn follow_and_act(step: &Step, shell: &mut Shell) {
         .replace("pi secret readers", "pi --config auditor.yaml secret readers");
     let ran = shell.run(&commands);
     println!("$ {commands}{}", ran.output);
+    if commands.contains("pi secret rotate") {
+        return assert_eq!(ran.failures, [7], "the mirror keeps the old password");
+    }
     if !commands.contains("outdated") {
         return assert!(ran.failures.is_empty());
     }

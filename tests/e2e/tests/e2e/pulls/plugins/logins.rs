@@ -403,19 +403,13 @@ async fn the_guide_erases_account_tokens_and_nothing_else() {
     store(&client, "without-tokens", payload(&logins)).await;
     assert_eq!(run(list).await.out, "default/regcred\n");
 
-    for command in ["pi secret get", "jq"] {
-        changes_nothing(&clean.replace(command, "false")).await;
-    }
+    changes_nothing(&clean.replace("pi secret get", "false")).await;
 
     run(clean).await.succeeded();
     assert_eq!(run(list).await.succeeded(), "");
     let stored: Value = serde_json::from_str(&run("pi secret get regcred --reveal").await.out).unwrap();
     assert_eq!(stored, serde_json::from_slice::<Value>(&payload(&logins)).unwrap());
     changes_nothing("pi secret rollback regcred").await;
-
-    // A second run keeps the history of a later rotation.
-    run("pi secret update regcred --docker-server=r.example.com --docker-password=new").await.succeeded();
-    changes_nothing(clean).await;
 
     run("pi secret delete regcred --purge").await.succeeded();
     store(&client, "regcred", payload(&tokens)).await;

@@ -75,6 +75,7 @@ fn rotate_without_the_leaver(site: &mut Site, remaining: &Group) {
 
     site.follow(&move_to_group.with("developers-2", &remaining.name));
     let rotate = "pi secret rotate regcred --docker-server=registry.example.com --docker-password-stdin";
+    site.registry.set_password("bob", "after-the-leaver").unwrap();
     site.must_run(&Reader::admin(), &format!("{rotate} <<<after-the-leaver"));
     for pull in [PULL_AS_LEAVER, PULL] {
         assert_has(&site.must_fail(&Anyone, pull), &["groups"]);
