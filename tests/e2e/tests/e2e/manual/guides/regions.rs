@@ -24,9 +24,10 @@ const PULL: &str = "skopeo copy -q docker://registry.example.com/team/app:v1 dir
 const TENANTS_SETUP: &str = r#"export PI_CONFIG=acme.yaml
 pi credential create builds --tenant acme --role pull --output ../puller/builds.yaml
 pi credential create leaked --tenant acme --role pull --output leaked.yaml
-for secret in regcred:bob push-{8..1}:other; do
-    echo old-password | pi secret create ${secret%:*} --docker-server=registry.example.com \
-        --docker-username=${secret#*:} --docker-password-stdin --dry-run=client -o yaml
+for secret in regcred:bob:old-password push-{8..1}:other:of-another; do
+    IFS=: read -r name user password <<<$secret
+    echo $password | pi secret create $name --docker-server=registry.example.com \
+        --docker-username=$user --docker-password-stdin --dry-run=client -o yaml
     echo ---
 done | pi create -f -"#;
 
@@ -98,14 +99,11 @@ impl Site {
 
         self.operator.must_run("pi --config config cluster set-quota acme --secrets 12 -r eu-west1");
         self.registry.set_password("bob", "new-password").unwrap();
-        self.tenant
-            .must_run("pi credential create ci --tenant acme --role pull -r eu-west1 --output ci.yaml");
-        // The other user's logins keep the old password.
-        let rotated = self.tenant.run(
-            "echo new-password | tee new-password |
+        self.tenant.must_run(
+            "pi credential create ci --tenant acme --role pull -r eu-west1 --output ci.yaml
+            echo new-password | tee new-password |
                 pi secret rotate regcred --docker-server=registry.example.com --docker-password-stdin -r eu-west1",
         );
-        assert_eq!(rotated.failures, [7]);
         self.puller.must_run(PULL);
     }
 
