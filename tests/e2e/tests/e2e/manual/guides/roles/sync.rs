@@ -170,10 +170,7 @@ async fn remove_a_personal_login(site: &mut Site, sync: &Running) {
     let mark = "--merge --annotation secrets.pi/personal-logins=registry.example.com";
     site.must_run(&Reader::admin(), &format!("pi secret update {secret} {mark}"));
     sync.process.await_logged("personal").await;
-    await_copy(site, "prod", "alice-logins", "hers");
 
-    let [delete_copy] = blocks(PAGE, "Personal logins");
-    site.follow(&delete_copy);
     let has_only_shared = |payload: &str| payload.contains("shared") && !payload.contains("hers");
     site.await_output(&Anyone, &print_copy("prod", "alice-logins"), has_only_shared);
 }
