@@ -117,7 +117,7 @@ async fn a_timeout_is_extended_by_first_lookups_up_to_the_bound() {
         let dns = Scripted::new();
         let work = async {
             let name = Name {
-                first_began: Some(tokio::time::Instant::now()),
+                first_began: Some(std::time::Instant::now()),
                 first_took: Some(lookup),
                 ..Name::new()
             };
