@@ -114,6 +114,14 @@ impl Peer {
         }
     }
 
+    /// Writes the kubeconfig of an administrator who reaches this peer at `address`.
+    pub fn write_kubeconfig(&self, address: &str) -> Result<PathBuf> {
+        match &self.servers {
+            Servers::Kubernetes(kubernetes) => kubernetes.write_kubeconfig(address),
+            Servers::Etcd(_) | Servers::Vault(_) => bail!("{} has no kubeconfig", self.kind.name()),
+        }
+    }
+
     /// The processes whose CPU time counts for this peer.
     pub fn servers(&self) -> Result<Vec<Server>> {
         let members = self.nodes().iter().map(|node| Ok(Server { part: "member", pid: node.pid()? }));

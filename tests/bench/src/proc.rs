@@ -11,6 +11,17 @@ pub fn cpu_seconds(pid: u32) -> Result<f64> {
     user_and_system(&pid.to_string(), 14)
 }
 
+/// The time that a process' present threads have run. It is exact enough for a single request.
+pub fn thread_seconds(pid: u32) -> Result<f64> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .with_context(|| format!("process {pid} has exited"))?;
+    // A thread can end before its file is read.
+    let stats =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok());
+    let nanoseconds = stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok());
+    Ok(nanoseconds.sum::<u64>() as f64 / 1e9)
+}
+
 /// User and system time of this process' children that have ended.
 pub fn children_cpu_seconds() -> Result<f64> {
     user_and_system("self", 16)

@@ -1,26 +1,34 @@
 //! The cases beyond throughput. They measure only Pi Secrets, and each starts its own clusters.
 //!
 //! - `pull`, `lookup`, `overload`, `flood`, `soak`, `audit`: one case each.
-//! - `scale`, `watches`, `lists`: the cases that compare a large size with a small one.
-//! - `tenants`, `crowd`, `client`, `plugin`: credentials, and the two ways of calling with them.
+//! - `scale`, `watches`, `lists`, `bulk`, `waiting`, `first_pull`: the cases that compare a large
+//!   size with a small one.
+//! - `tenants`, `crowd`, `client`, `plugin`, `user`: credentials, and the ways of calling with them.
+//! - `manifests`, `relay`: the input of commands, and their distance from the gateway.
 //! - `generate`: closed-loop and open-loop load.
 //! - `meter`, `table`: the servers' resources, and the results.
 
 mod audit;
+mod bulk;
 mod client;
 mod crowd;
+mod first_pull;
 mod flood;
 mod generate;
 mod lists;
 mod lookup;
+mod manifests;
 mod meter;
 mod overload;
 mod plugin;
 mod pull;
+mod relay;
 mod scale;
 mod soak;
 mod table;
 mod tenants;
+mod user;
+mod waiting;
 mod watches;
 
 use std::path::{Path, PathBuf};
@@ -36,6 +44,7 @@ use self::overload::Operation;
 use self::table::Round;
 pub use self::table::Table;
 use crate::args::{Case, Run};
+use crate::peers::Programs;
 use crate::servers::{Pi, Variant};
 
 /// The options of these cases.
@@ -77,6 +86,15 @@ pub struct Options {
     /// The size of the trail that `audit` searches, in units of 10^6 bytes.
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u16).range(1..=20_000))]
     pub trail_mb: u16,
+    /// The objects of each command of `bulk`.
+    #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u16).range(10..=5_000))]
+    pub objects: u16,
+    /// The waiting pods of `waiting`.
+    #[arg(long, default_value_t = 9_000, value_parser = clap::value_parser!(u16).range(10..=9_900))]
+    pub waiting: u16,
+    /// The secrets in other namespaces than that of `first-pull`.
+    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u16).range(10..=60_000))]
+    pub others: u16,
 }
 
 /// A running cluster, and the directory of its build's programs.
@@ -97,7 +115,7 @@ pub fn check(run: &Run) -> Result<()> {
 
 /// Measures the cases of this module that `run` names. After an error, the caller stops the
 /// clusters in `dir`.
-pub async fn measure(run: &Run, dir: &Path) -> Result<Vec<Table>> {
+pub async fn measure(run: &Run, dir: &Path, programs: &Programs) -> Result<Vec<Table>> {
     let mut tables = Vec::new();
     for case in &run.cases {
         let measured = match case {
@@ -111,6 +129,9 @@ pub async fn measure(run: &Run, dir: &Path) -> Result<Vec<Table>> {
             Case::Watches => on_new_clusters(&watches::with_room(run), dir, watches::measure).await,
             Case::Lists => lists::measure(run, dir).await,
             Case::Audit => on_new_clusters(&audit::with_whole_trail(run), dir, audit::measure).await,
+            Case::Bulk => bulk::measure(run, dir, programs).await,
+            Case::Waiting => large_and_small(run, dir, |_, _| {}, waiting::measure).await,
+            Case::FirstPull => large_and_small(run, dir, |_, _| {}, first_pull::measure).await,
             _ => continue,
         };
         tables.extend(measured?);
@@ -183,6 +204,11 @@ async fn in_rounds(
         }
     }
     Ok(table)
+}
+
+/// The sizes of the clusters of [`large_and_small`], for the cases that compare with a tenth.
+fn with_a_tenth(large: u16) -> [usize; 2] {
+    [large, large / 10].map(usize::from)
 }
 
 /// The clients of a closed loop.

@@ -78,6 +78,14 @@ fn every_case_runs_and_checks_its_answers() {
     let lists = tables("--cases lists --items 10");
     assert_eq!(lists.iter().map(|table| figure(table, "items")).collect::<Vec<_>>(), [10.0; 6]);
 
+    let sizes = "--objects 10 --waiting 10 --others 10";
+    let [bulk, waiting, first_pull] =
+        tables(&format!("--cases bulk,waiting,first-pull {sizes}")).try_into().unwrap();
+    assert!(figure(&bulk, "secret rotate, two regions") > 0.04, "it takes a round trip");
+    assert!(figure(&waiting, "leader's CPU ms to create and delete a pod") > 0.0);
+    assert_eq!(figure(&waiting, "log entries for a new machine"), 1.0);
+    assert!(figure(&first_pull, "first pull: leader's CPU ms") > 0.0);
+
     let [audit] = tables("--cases audit --trail-mb 1 --rate 20").try_into().unwrap();
     assert!(figure(&audit, "trail, MB") >= 1.0);
     assert!(figure(&audit, "every record matches, MB/s") > 0.0);

@@ -45,6 +45,7 @@ pub struct Kubernetes {
     pub etcd: Etcd,
     dir: PathBuf,
     ca: PathBuf,
+    admin_token: String,
 }
 
 impl Kubernetes {
@@ -62,9 +63,9 @@ impl Kubernetes {
         let flags = flags(&address, &etcd.service().endpoints, tls);
         let api_server = Process::start(programs.path(&API_SERVER)?, flags, home, address)?;
 
-        let kubernetes = Self { api_server, etcd, dir: dir.to_owned(), ca: tls.ca.clone() };
-        let channel = kubernetes.await_ready(&admin_token).await?;
-        create_tenants(Caller::json(&channel, &admin_token), tenants).await?;
+        let kubernetes = Self { api_server, etcd, dir: dir.to_owned(), ca: tls.ca.clone(), admin_token };
+        let channel = kubernetes.await_ready(&kubernetes.admin_token).await?;
+        create_tenants(Caller::json(&channel, &kubernetes.admin_token), tenants).await?;
         kubernetes.await_rbac(Caller::json(&channel, &tokens[0])).await?;
         Ok(kubernetes)
     }
@@ -77,6 +78,20 @@ impl Kubernetes {
             keys: Some(self.dir.clone()),
             users: false,
         }
+    }
+
+    /// Writes the kubeconfig of an administrator who reaches the API server at `address`.
+    pub fn write_kubeconfig(&self, address: &str) -> Result<PathBuf> {
+        let cluster = json!({"server": format!("https://{address}"), "certificate-authority": self.ca});
+        let config = json!({
+            "clusters": [{"name": "bench", "cluster": cluster}],
+            "users": [{"name": "admin", "user": {"token": self.admin_token}}],
+            "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": "admin"}}],
+            "current-context": "bench",
+        });
+        let path = self.dir.join("kubeconfig");
+        fs::write(&path, config.to_string())?;
+        Ok(path)
     }
 
     async fn await_ready(&self, token: &str) -> Result<Channel> {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::meter::Cpu;
 use super::table::{Round, Table};
 use super::tenants::{self, PASSWORD, REGISTRY, concurrently, register_grant};
-use super::{Subject, in_rounds, large_and_small};
+use super::{Subject, in_rounds, large_and_small, with_a_tenth};
 use crate::args::Run;
 use crate::commands::TENANT;
 use crate::target::REGION;
@@ -44,7 +44,7 @@ const COMMANDS: [(Item, &[&str]); 4] = [
 
 /// Each kind has new clusters, so that no pod is placed on a machine.
 pub(super) async fn measure(run: &Run, dir: &Path) -> Result<Vec<Table>> {
-    let counts = [run.scenarios.items, run.scenarios.items / 10].map(usize::from);
+    let counts = with_a_tenth(run.scenarios.items);
     let mut tables = Vec::new();
     for (item, commands) in COMMANDS {
         let case = async |subjects: &[Subject], run: &Run| {

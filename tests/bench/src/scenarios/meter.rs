@@ -78,6 +78,16 @@ impl Cpu {
     }
 }
 
+/// The CPU time that the leader takes during `step`, in milliseconds.
+pub async fn leader_ms(cluster: &Cluster, step: impl Future<Output = Result<()>>) -> Result<f64> {
+    let leader = pid(cluster.process(Role::Region, REGION, cluster.await_leader(REGION).await?))?;
+    sleep(REST).await;
+
+    let before = proc::thread_seconds(leader)?;
+    step.await?;
+    Ok((proc::thread_seconds(leader)? - before) * 1_000.0)
+}
+
 /// Resident memory in units of 10^6 bytes.
 #[derive(Clone, Copy, Default)]
 pub struct Memory {
@@ -113,6 +123,19 @@ pub async fn term(cluster: &Cluster) -> Result<u64> {
     // A node may need some time to recover from an overload.
     let read = || async { cluster.node_status(REGION, cluster.leader(REGION).await?).await.ok() };
     Ok(eventually("the leader reports its term", read).await?.term)
+}
+
+/// The leader's last log index, once it has stopped writing.
+pub async fn settled_log_index(cluster: &Cluster) -> Result<u64> {
+    let leader = cluster.await_leader(REGION).await?;
+    let mut previous = None;
+    loop {
+        let index = cluster.node_status(REGION, leader).await?.last_log_index;
+        if previous.replace(index) == Some(index) {
+            return Ok(index);
+        }
+        sleep(REST).await;
+    }
 }
 
 fn pid(process: &Process) -> Result<u32> {
