@@ -2,7 +2,7 @@
 //! namespaces and regions come from the cluster, using the options typed so far (`-r`, `-n`, …).
 //!
 //! Completion blocks the shell, so it times out in under a second, before `pi` would print a
-//! "waiting for" note. Errors result in no candidates.
+//! "waiting for" note. After a timeout or an error, it offers the candidates that have arrived.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -18,10 +18,10 @@ use crate::commands::completion::VARIABLE;
 use crate::config::{self, Config};
 use crate::context::Context;
 use crate::failure::Result;
-use crate::object::Kind;
+use crate::object::{Id, Kind};
 use crate::resources::wait;
 use crate::root::Cli;
-use crate::session::{self, Filter, Session};
+use crate::session::{self, Filter, Region, Session};
 use crate::unsupported::NAMESPACE_WORDS;
 
 const TIMEOUT: Duration = Duration::from_millis(900);
@@ -69,27 +69,26 @@ fn with_completers(command: Command, path: &[&str]) -> Command {
 /// Completes the last region of a comma-separated list.
 fn regions(current: &str) -> Vec<String> {
     let given = current.rfind(',').map_or("", |comma| &current[..=comma]);
-    query_cluster(async |cx| {
+    query_cluster(async |cx, found| {
         let session = Session::anonymous(config::settings(Side::Tenant, cx)?, cx)?;
         let names = session::region_names(&session.describe_cluster().await?)?;
-        Ok(names.iter().map(|name| format!("{given}{name}")).collect())
+        found.extend(names.iter().map(|name| format!("{given}{name}")));
+        Ok(())
     })
 }
 
 /// Namespaces that hold secrets or pods. Regions keep no list of namespaces.
 fn namespaces() -> Vec<String> {
-    query_cluster(async |cx| {
+    query_cluster(async |cx, found| {
         let session = Session::open(cx).await?;
         let filter = Filter { stale: true, ..Filter::default() };
-        let mut names = BTreeSet::new();
         for region in session.regions() {
             for kind in [Kind::Secret, Kind::Pod] {
                 // The credential may allow only one of the two lists.
-                let found = region.list(kind, &filter).await.unwrap_or_default();
-                names.extend(found.iter().map(|resource| resource.id().namespace));
+                _ = each_id(region, kind, &filter, |id| _ = found.insert(id.namespace)).await;
             }
         }
-        Ok(names.into_iter().collect())
+        Ok(())
     })
 }
 
@@ -117,15 +116,29 @@ fn shown_resources(current: &str) -> Vec<String> {
 }
 
 fn names(kind: Kind) -> Vec<String> {
-    query_cluster(async |cx| {
+    query_cluster(async |cx, found| {
         let session = Session::open(cx).await?;
         let filter = Filter { namespace: session.namespace(), stale: true, ..Filter::default() };
-        let mut names = BTreeSet::new();
         for region in session.regions() {
-            names.extend(region.list(kind, &filter).await?.iter().map(|resource| resource.id().name));
+            each_id(region, kind, &filter, |id| _ = found.insert(id.name)).await?;
         }
-        Ok(names.into_iter().collect())
+        Ok(())
     })
+}
+
+/// Passes on each page of a list as it arrives.
+async fn each_id(region: Region<'_>, kind: Kind, filter: &Filter, mut take: impl FnMut(Id)) -> Result {
+    let mut token = String::new();
+    loop {
+        let (resources, next) = region.page(kind, filter, token).await?;
+        for resource in resources {
+            take(resource.id());
+        }
+        if next.is_empty() {
+            return Ok(());
+        }
+        token = next;
+    }
 }
 
 /// The words before the cursor. The shell's script passes them after `--`.
@@ -149,8 +162,11 @@ fn configuration() -> Config {
     config::path(cx).and_then(|path| config::load(&path, cx)).unwrap_or_default().config
 }
 
-fn query_cluster(query: impl AsyncFnOnce(&Context) -> Result<Vec<String>>) -> Vec<String> {
+fn query_cluster(query: impl AsyncFnOnce(&Context, &mut BTreeSet<String>) -> Result) -> Vec<String> {
     let cx = &Context::completing(global());
-    let names = async { tokio::time::timeout(TIMEOUT, query(cx)).await.unwrap_or(Ok(Vec::new())) };
-    session::block_on(names).unwrap_or_default()
+    let mut found = BTreeSet::new();
+    _ = session::block_on(async {
+        tokio::time::timeout(TIMEOUT, query(cx, &mut found)).await.unwrap_or(Ok(()))
+    });
+    found.into_iter().collect()
 }

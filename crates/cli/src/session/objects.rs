@@ -77,7 +77,17 @@ impl Region<'_> {
 
     /// Lists secrets or pods, ordered by namespace and name.
     pub(crate) async fn list(self, kind: Kind, filter: &Filter) -> Result<Vec<Resource>> {
-        all_pages(async |page_token| match kind {
+        all_pages(async |page_token| self.page(kind, filter, page_token).await).await
+    }
+
+    /// Reads one page of [`Self::list`]. Also returns the next page's token, or an empty one.
+    pub(crate) async fn page(
+        self,
+        kind: Kind,
+        filter: &Filter,
+        page_token: String,
+    ) -> Result<(Vec<Resource>, String)> {
+        match kind {
             Kind::Secret => {
                 let page = self.read(Client::list, self.list_request(filter, page_token)).await?;
                 let secrets = page.secrets.into_iter().map(|secret| Resource::Secret(secret, None));
@@ -96,8 +106,7 @@ impl Region<'_> {
                 let page = self.read(Client::list_pods, request).await?;
                 Ok((page.pods.into_iter().map(Resource::Pod).collect(), page.next_page_token))
             }
-        })
-        .await
+        }
     }
 
     /// The request for one page of secrets.

@@ -311,6 +311,9 @@ impl Secrets for Fake {
             });
             let after: usize = request.page_token.parse().unwrap_or(0);
             let page: Vec<_> = matching.by_ref().skip(after).take(2).collect();
+            if page.iter().any(|it| it.name == "unlisted") {
+                return Err(status(Code::PermissionDenied, reason::PERMISSION_DENIED, "revoked", &[]).build());
+            }
             let more = matching.next().is_some();
             let next_page_token = if more { (after + 2).to_string() } else { String::new() };
             Ok(secrets::ListResponse { secrets: page, next_page_token, revision: 1, ..Default::default() })

@@ -449,6 +449,11 @@ fn a_shell_completes_names_of_the_cluster_and_of_the_configuration() {
     assert_eq!(completed(&["pi", "get", "secrets", "-r", "eu"]), "eu-west1");
     assert_eq!(completed(&["pi", "get", "secrets", "-r", "eu-west1", "d"]), "", "eu-west1 has no secrets");
     assert!(completed(&["pi", "secret", "create", "x", "--docker-pass"]).contains("--docker-password-stdin"));
+
+    // The list's second page fails, so only the first is offered.
+    create(&home, "unlisted", &[]);
+    assert_eq!(completed(&["pi", "secret", "get", "d"]), "db\ndc");
+    assert_eq!(completed(&["pi", "get", "secrets", "-n", "d"]), "default");
 }
 
 #[test]
