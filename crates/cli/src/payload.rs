@@ -431,8 +431,8 @@ mod tests {
             assert_eq!(read(stdin).as_deref(), Ok("pw"));
         }
         assert_eq!(read("{\n}\n\n").as_deref(), Ok("{\n}\n"));
-        let refused =
-            "the password from standard input: line 1 contains the control character NUL: remove it";
+        let refused = "the password from standard input: line 1 contains the control character NUL: remove it. If \
+             the text is in UTF-16 or UTF-32, save it as UTF-8";
         assert_eq!(read("p\0w").unwrap_err(), refused);
         let args = PayloadArgs { docker_password: Some("p\u{7}w".parse().unwrap()), ..named("bob") };
         let refused =

@@ -130,7 +130,7 @@ impl Registry {
         let client = Outbound::new(&Policy {
             agent: "pi-dev",
             connect_timeout: PATIENCE,
-            trust: Trust::Only(&fs::read(ca)?),
+            trust: Trust::Only(&pi_auth::pem::certificates(&ca, &fs::read(&ca)?)?.all),
             allows_plain_http: false,
             proxies: Rules::default(),
         })?;

@@ -13,3 +13,4 @@ pub use certificate::verifier;
 pub use get::{Error, Fault, Get};
 pub use outbound::{Outbound, Policy, Trust, proxies, wait_for_lookup};
 pub use reqwest::Url;
+pub use rustls::pki_types::CertificateDer;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use pi_net::https::{Outbound, Policy, Trust};
+use pi_net::https::{CertificateDer, Outbound, Policy, Trust};
 use pi_runtime::proxy::{Chosen, Rules};
 use reqwest::{Request, Response, Url};
 
@@ -15,8 +15,8 @@ pub struct Settings {
     pub agent: &'static str,
     /// The timeout for connecting, including the TLS handshake.
     pub connect_timeout: Duration,
-    /// CA or server certificates in PEM, trusted in addition to the system's authorities.
-    pub ca: Option<Vec<u8>>,
+    /// CA or server certificates, trusted in addition to the system's authorities.
+    pub ca: Option<Vec<CertificateDer<'static>>>,
     /// The servers (`host:port`) for which plain HTTP is used.
     pub insecure: Vec<String>,
     /// The token servers that may receive a login.

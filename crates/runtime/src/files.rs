@@ -308,7 +308,7 @@ mod tests {
         let joined = saved("joined", b"\xef\xbb\xbf# Z\xfcrich\n\xef\xbb\xbfab");
         assert_eq!(read_public(&joined).unwrap(), b"# Z\xfcrich\nab");
         let error = read_public(&saved("wide", b"\xff\xfe\0\0a\0\0\0")).unwrap_err().to_string();
-        assert!(error.ends_with("wide: the text is encoded as UTF-32: save it as UTF-8"), "{error}");
+        assert!(error.ends_with("UTF-32, save it as UTF-8"), "{error}");
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Random numbers for the clients' request ids and retry delays. Keys come from AWS-LC instead.
 //!
 //! In a static binary, `rand` seeds itself from `/dev/urandom`, and panics if that file is missing.
-//! The standard library's `RandomState` uses a system call, so this module hashes with that.
+//! AWS-LC does not follow the simulation's seed. The standard library's `RandomState` has neither
+//! fault, so this module hashes with that.
 
 use std::hash::{BuildHasher as _, RandomState};
 

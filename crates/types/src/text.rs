@@ -1,22 +1,26 @@
 //! Decodes users' files and passwords to UTF-8.
 //!
-//! Editors and shells on Windows often write byte-order marks and UTF-16. [`read`] accepts both,
-//! and refuses other encodings. [`password`] also strips the line break that editors and `echo`
-//! add. No error quotes the text.
+//! Editors and shells on Windows often write a byte-order mark, and UTF-16. The mark alone decides
+//! the encoding, and text without one is UTF-8. [`password`] also strips the line break that
+//! editors and `echo` add. No error quotes the text.
 
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use zeroize::Zeroizing;
 
 use crate::document::{NON_BREAKING_SPACES, Text};
 
 /// How a block of a PEM file begins.
 pub const PEM_BEGIN: &str = "-----BEGIN ";
+/// The same in UTF-16 of either byte order.
+const PEM_BEGIN_UTF16: &str = "-\0-\0-\0-\0-\0B\0E\0G\0I\0N\0 ";
+
+/// What a NUL usually means.
+const NUL_CAUSE: &str =
+    "contains the control character NUL: remove it. If the text is in UTF-16 or UTF-32, save it as UTF-8";
 
 /// Why bytes cannot be decoded. Each message is meant to follow a file's name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
-    /// The text is in UTF-32.
-    #[error("the text is encoded as UTF-32: save it as UTF-8")]
-    Utf32,
     /// The text is in UTF-16, and a character is incomplete.
     #[error("the UTF-16 text has an incomplete character in line {line}: save it as UTF-8")]
     Utf16 {
@@ -31,6 +35,18 @@ pub enum NotText {
         /// The byte in the line, counted from 1.
         byte: usize,
     },
+    /// A PEM block has another encoding than the start of its file shows.
+    #[error(
+        "has a PEM block in UTF-16 without a byte-order mark, or joins UTF-16 with another encoding: save each \
+         part as UTF-8"
+    )]
+    Mixed,
+    /// The text contains NUL, as UTF-32 and UTF-16 without a mark do.
+    #[error("line {line} {NUL_CAUSE}")]
+    Nul {
+        /// The line, counted from 1.
+        line: usize,
+    },
     /// The text contains a forbidden control character.
     #[error("line {line} contains the control character {name}: remove it")]
     Control {
@@ -41,30 +57,33 @@ pub enum NotText {
     },
 }
 
-/// The text in `bytes`, without its byte-order mark: UTF-8, or UTF-16 in either byte order. UTF-16
-/// without a mark is recognised when most of it is ASCII. Text with NUL characters is refused.
+/// The text in `bytes`: UTF-8, or UTF-16 after a byte-order mark. Drops the mark, and refuses NUL.
 pub fn read(bytes: &[u8]) -> Result<Text, NotText> {
-    let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
-        [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes)?,
-        [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
-        _ => without_mark(bytes)?,
-    };
+    let mut decoder = UTF_8.new_decoder();
+    // Growing the buffer would leave an unwiped copy behind.
+    let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = Zeroizing::new(String::with_capacity(capacity.expect("the input is in memory")));
+    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, true);
     check_controls(&text, |c| c == '\0')?;
-    Ok(text)
+
+    if result == DecoderResult::InputEmpty {
+        return Ok(text);
+    }
+    let line = line_of(&text);
+    let byte = text.rsplit('\n').next().unwrap_or_default().len() + 1;
+    Err(if is_utf16(bytes) { NotText::Utf16 { line } } else { NotText::Utf8 { line, byte } })
 }
 
 /// Like [`read`], for a format that ignores the bytes around its content, such as PEM: a comment
 /// may be in any 8-bit encoding. Also removes the byte-order marks of files that were joined.
 pub fn ascii_format(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, NotText> {
-    let text = match read(bytes) {
-        // A file that was joined from parts in ASCII and in UTF-16 can look like UTF-16.
-        _ if bytes.windows(PEM_BEGIN.len()).any(|it| it == PEM_BEGIN.as_bytes()) => None,
-        Err(NotText::Utf8 { .. } | NotText::Control { .. }) => None,
-        text => Some(text?),
-    };
+    // A block in the other encoding would pass as a comment, and be lost.
+    let other = if is_utf16(bytes) { PEM_BEGIN } else { PEM_BEGIN_UTF16 };
+    if bytes.windows(other.len()).any(|it| it == other.as_bytes()) {
+        return Err(NotText::Mixed);
+    }
 
+    let text = is_utf16(bytes).then(|| read(bytes)).transpose()?;
     let mut rest = text.as_ref().map_or(bytes, |text| text.as_bytes());
     let mut kept = Zeroizing::new(Vec::with_capacity(rest.len()));
     loop {
@@ -102,6 +121,9 @@ pub fn check_password(password: &str) -> Result<(), NotText> {
 pub fn paste_hint(text: impl AsRef<[u8]>) -> String {
     let lines = text.as_ref().split(|byte| *byte == b'\n').zip(1..);
     let mut hints = lines.filter_map(|(line, number): (_, usize)| {
+        if line.contains(&0) {
+            return Some(format!(". Line {number} {NUL_CAUSE}"));
+        }
         let line = str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line)).ok()?;
         let content = line.split('#').next().unwrap_or_default();
         let cause = if line.contains('\r') {
@@ -120,53 +142,19 @@ pub fn paste_hint(text: impl AsRef<[u8]>) -> String {
 
 fn check_controls(text: &str, is_refused: impl Fn(char) -> bool) -> Result<(), NotText> {
     let Some((at, c)) = text.char_indices().find(|(_, c)| is_refused(*c)) else { return Ok(()) };
-    let name = match c {
-        '\0' => "NUL".to_owned(),
-        '\u{1b}' => "ESC".to_owned(),
-        _ => format!("U+{:04X}", u32::from(c)),
-    };
-    Err(NotText::Control { line: line_of(&text.as_bytes()[..at]), name })
+    let line = line_of(&text[..at]);
+    Err(match c {
+        '\0' => NotText::Nul { line },
+        '\u{1b}' => NotText::Control { line, name: "ESC".to_owned() },
+        _ => NotText::Control { line, name: format!("U+{:04X}", u32::from(c)) },
+    })
 }
 
-/// Decodes text without a byte-order mark. The positions of NUL bytes show the encoding.
-fn without_mark(bytes: &[u8]) -> Result<Text, NotText> {
-    let count = |first: usize| bytes.iter().skip(first).step_by(2).filter(|byte| **byte == 0).count();
-    let even = count(0);
-    let odd = count(1);
-    let units = bytes.len() / 2;
-    // Require two units, because one character followed by NUL is more likely a C string.
-    let is_text = bytes.len().is_multiple_of(2) && units >= 2;
-    match (is_text, even, odd) {
-        (true, 0, _) if odd * 2 > units => utf16(bytes, u16::from_le_bytes),
-        (true, _, 0) if even * 2 > units => utf16(bytes, u16::from_be_bytes),
-        (true, ..) if bytes.len().is_multiple_of(4) && (even + odd) * 2 > bytes.len() => Err(NotText::Utf32),
-        _ => utf8(bytes),
-    }
-}
-
-fn utf8(bytes: &[u8]) -> Result<Text, NotText> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(Zeroizing::new(text.to_owned())),
-        Err(error) => {
-            let before = &bytes[..error.valid_up_to()];
-            let line_start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            Err(NotText::Utf8 { line: line_of(before), byte: before.len() - line_start + 1 })
-        }
-    }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Text, NotText> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    // A unit takes at most three bytes. Growing the buffer would leave an unwiped copy behind.
-    let mut text = Zeroizing::new(String::with_capacity(pairs.len() * 3));
-    for c in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        let c = c.map_err(|_| NotText::Utf16 { line: line_of(text.as_bytes()) })?;
-        text.push(c);
-    }
-    if rest.is_empty() { Ok(text) } else { Err(NotText::Utf16 { line: line_of(text.as_bytes()) }) }
+fn is_utf16(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8)
 }
 
 /// The line in which the text after `before` begins, counted from 1.
-fn line_of(before: &[u8]) -> usize {
-    before.iter().filter(|byte| **byte == b'\n').count() + 1
+fn line_of(before: &str) -> usize {
+    before.matches('\n').count() + 1
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::Path;
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -28,9 +28,8 @@ pub struct Description {
 impl Description {
     /// Describes each valid certificate of a PEM text, in order.
     pub fn all(pem: &str) -> impl Iterator<Item = Self> + use<> {
-        let text = crate::pem::normalize(pem.as_bytes());
-        let blocks = CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok);
-        Vec::from_iter(blocks.filter_map(|der| Self::of(&der))).into_iter()
+        let certificates = crate::pem::certificates(Path::new(""), pem.as_bytes()).unwrap_or_default();
+        certificates.all.into_iter().filter_map(|der| Self::of(&der))
     }
 
     /// Describes the first valid certificate of a PEM text.
@@ -38,7 +37,7 @@ impl Description {
         Self::all(pem).next()
     }
 
-    fn of(der: &CertificateDer<'_>) -> Option<Self> {
+    pub(super) fn of(der: &CertificateDer<'_>) -> Option<Self> {
         let certificate = x509_cert::Certificate::from_der(der).ok()?;
         let fields = certificate.tbs_certificate();
         let names = fields.get_extension::<SubjectAltName>().ok()?;

@@ -31,8 +31,8 @@ impl TrustedCas {
     pub fn new(path: &Path, bytes: &[u8]) -> Result<Self, Error> {
         let material = Material::from_ca_file(path, bytes)?;
         let is_external = |ca: Description| !ca.names.iter().any(|name| name.starts_with("pi://"));
-        let has_external_ca =
-            material.skipped().is_some() || Description::all(&pem::normalize(bytes)).any(is_external);
+        let pem::Certificates { all, skipped } = pem::certificates(path, bytes)?;
+        let has_external_ca = skipped.is_some() || all.iter().filter_map(Description::of).any(is_external);
         Ok(Self { material, has_external_ca })
     }
 
@@ -59,7 +59,7 @@ impl TrustedCas {
     /// for one of `names`, unless that list is empty.
     pub fn check(&self, chain_pem: &str, names: &[&str]) -> Result<(), String> {
         let chain = pem::certificates(Path::new("the file"), chain_pem.as_bytes());
-        let chain = chain.map_err(|error| error.to_string())?;
+        let chain = chain.map_err(|error| error.to_string())?.all;
         self.verify(&chain).map_err(|error| self.explain(&error))?;
 
         if names.is_empty() || names.iter().any(|name| Self::has_name(&chain, name)) {

@@ -205,7 +205,7 @@ impl Material {
         all.find(|it| it.expiry.explains(expiry, time::now_ms())).map(|it| it.name.clone())
     }
 
-    /// A warning if a part of the CA file or of the chain is [skipped](pem::skipped).
+    /// A warning if a part of the CA file or of the chain is [skipped](pem::Certificates).
     pub fn skipped(&self) -> Option<String> {
         let Loaded { trust, local } = &**self.current.load();
         trust.as_ref().and_then(|it| it.skipped.clone()).or_else(|| local.as_ref()?.skipped.clone())
@@ -255,7 +255,8 @@ impl Trust {
     fn new(path: &Path, pem: &[u8]) -> Result<Arc<Self>, Error> {
         let (mut roots, mut outdated) = (RootCertStore::empty(), None);
         let (mut watched, mut ids) = (Vec::new(), Vec::new());
-        for certificate in pem::certificates(path, pem)? {
+        let pem::Certificates { all, skipped } = pem::certificates(path, pem)?;
+        for certificate in all {
             match check_dates(path, &certificate) {
                 Err(error @ (Error::Expired(..) | Error::NotYetValid(..))) => outdated = Some(error),
                 checked => {
@@ -276,7 +277,7 @@ impl Trust {
         let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), PROVIDER.clone()).build();
         let unusable = |error| Error::Unusable(path.into(), rustls::Error::General(format!("{error}")));
         let (clients, servers) = (clients.map_err(unusable)?, servers.map_err(unusable)?);
-        Ok(Arc::new(Self { roots, clients, servers, watched, ids, skipped: pem::skipped(path, pem) }))
+        Ok(Arc::new(Self { roots, clients, servers, watched, ids, skipped }))
     }
 
     /// Verifies issuer, dates and purpose of a server's certificate, but none of its names.
@@ -295,8 +296,7 @@ impl Trust {
 impl Local {
     fn load(pair: &Pair, trust: Option<&Trust>) -> Result<Self, Error> {
         let path = &pair.certificate;
-        let bytes = files::read_public(path)?;
-        let chain = pem::certificates(path, &bytes)?;
+        let pem::Certificates { all: chain, skipped } = pem::certificates(path, &files::read_public(path)?)?;
         let (leaf, intermediates) = chain.split_first().expect("`certificates` returns at least one");
         check_dates(path, leaf)?;
         ParsedCertificate::try_from(leaf).map_err(|error| Error::Unusable(path.clone(), error))?;
@@ -329,7 +329,7 @@ impl Local {
         let mut watched = chain::needed(path, &chain, now_ms);
         watched.retain(|it| trust.is_none() || now_ms <= it.expiry.end_ms);
         let key = Arc::new(with_key(&chain));
-        Ok(Self { key, identity, watched, signing_cas, skipped: pem::skipped(path, &bytes) })
+        Ok(Self { key, identity, watched, signing_cas, skipped })
     }
 }
 

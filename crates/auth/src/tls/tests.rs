@@ -408,9 +408,15 @@ fn unusable_certificates_and_keys_are_refused_at_load() {
     let mixed = Pair { key: foreign.key, ..pair.clone() };
     assert!(matches!(refusal(with_pair(mixed)), Error::KeyMismatch { .. }));
     let swapped = Pair { certificate: pair.key.clone(), key: pair.key.clone() };
-    assert!(matches!(refusal(with_pair(swapped)), Error::NoPem(it) if it.label == "CERTIFICATE"));
+    assert!(matches!(
+        refusal(with_pair(swapped)),
+        Error::NoPem(crate::pem::Error::Missing { label: "CERTIFICATE", .. })
+    ));
     let no_key = Pair { key: pair.certificate.clone(), ..pair.clone() };
-    assert!(matches!(refusal(with_pair(no_key)), Error::NoPem(it) if it.label == "PRIVATE KEY"));
+    assert!(matches!(
+        refusal(with_pair(no_key)),
+        Error::NoPem(crate::pem::Error::Missing { label: "PRIVATE KEY", .. })
+    ));
     let now = SystemTime::now();
     let minute = Duration::from_secs(60);
     let past = Validity { not_before: now - 10 * minute, not_after: now - minute };

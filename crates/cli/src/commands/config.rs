@@ -380,7 +380,10 @@ fn add_cluster(
 
     let authority = pem(&new.cluster)?;
     let origin = Path::new("the imported CA file");
-    if let Some(warning) = authority.as_ref().and_then(|bytes| pi_auth::pem::skipped(origin, bytes)) {
+    let parsed = authority.as_ref().map(|bytes| pi_auth::pem::certificates(origin, bytes));
+    if let Some(warning) =
+        parsed.and_then(|it| it.map_or_else(|error| Some(error.to_string()), |it| it.skipped))
+    {
         cx.warn(&warning);
     }
     let is_same = |present: &Cluster| {

@@ -264,8 +264,7 @@ pub(super) async fn connection(session: &Session, grant: &Grant) -> Result<Conne
     let pem = match session.settings.authority()? {
         Authority::None => None,
         Authority::File(file) => {
-            let bytes = pi_runtime::files::read(file).map_err(unreadable(file.display()))?;
-            Some(pi_auth::pem::normalize(&bytes).as_bytes().to_vec())
+            Some(pi_auth::pem::read(file).map_err(unreadable(file.display()))?.into_bytes())
         }
         Authority::Pem(pem) => Some(pem.clone()),
     };

@@ -100,11 +100,13 @@ impl Cluster {
         let Some(data) = &self.certificate_authority_data else { return Ok(None) };
 
         let compact: String = data.split_whitespace().collect();
-        let pem = STANDARD.decode(compact).ok().and_then(|bytes| pi_types::text::ascii_format(&bytes).ok());
-        let pem = pem.ok_or_else(|| {
+        let bytes = STANDARD.decode(compact).map_err(|_| {
             Unusable::configured(
                 "certificate-authority-data in the configuration must be a base64-encoded PEM file",
             )
+        })?;
+        let pem = pi_types::text::ascii_format(&bytes).map_err(|why| {
+            Unusable::configured(format!("certificate-authority-data in the configuration: {why}"))
         })?;
         Ok(Some(Authority::Pem(pem.to_vec())))
     }

@@ -18,12 +18,13 @@ mod platform;
 mod progress;
 mod retries;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use pi_auth::pem;
+use pi_net::https::CertificateDer;
 use pi_registry::{Connections, Options, Refused, Session, Settings, TokenServers};
 use pi_types::TenantId;
 use pi_types::docker_config::Entry;
@@ -60,23 +61,32 @@ pub struct Oci {
     index: Mutex<()>,
 }
 
+/// Reads the registries' certificates. A file without any is only a warning, because pods from all
+/// other registries must still start.
+fn read_ca(path: &Path) -> anyhow::Result<Option<Vec<CertificateDer<'static>>>> {
+    let bytes = pi_runtime::files::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let (certificates, warning) = match pem::certificates(path, &bytes) {
+        Ok(read) => (Some(read.all), read.skipped),
+        Err(missing @ pem::Error::Missing { .. }) => (None, Some(missing.to_string())),
+        Err(error) => return Err(error.into()),
+    };
+
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+    Ok(certificates)
+}
+
 impl Oci {
     /// Creates `dir` and loads the trusted certificates.
     pub fn new(dir: PathBuf, settings: &Pull) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let read = |path: &PathBuf| {
-            let bytes = pi_runtime::files::read(path).with_context(|| {
-                format!("configuration key `pull.registry_ca`: cannot read {}", path.display())
-            })?;
-            if let Some(warning) = pem::skipped(path, &bytes) {
-                tracing::warn!("{warning}");
-            }
-            anyhow::Ok(pem::normalize(&bytes).as_bytes().to_vec())
-        };
+        let ca = settings.registry_ca.as_deref().map(read_ca).transpose();
+        let ca = ca.context("configuration key `pull.registry_ca`")?.flatten();
         let connections = Connections::new(Settings {
             agent: "pi-kubelet",
             connect_timeout: CONNECT_TIMEOUT,
-            ca: settings.registry_ca.as_ref().map(read).transpose()?,
+            ca,
             insecure: settings.insecure_registries.clone(),
             token_servers: TokenServers::Any,
             options: OPTIONS,

@@ -10,7 +10,6 @@ use anyhow::Context as _;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -24,14 +23,9 @@ struct Listed {
     authorities: Arc<WebPkiServerVerifier>,
 }
 
-/// A TLS configuration that trusts only the certificates in `pem`.
-pub(super) fn listed(pem: &[u8]) -> anyhow::Result<ClientConfig> {
-    let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>();
-    let verifier = certificates
-        .map_err(anyhow::Error::from)
-        .and_then(verifier)
-        .map_err(|error| anyhow::anyhow!("{error}{}", pi_runtime::files::paste_hint(pem)))?;
-
+/// A TLS configuration that trusts only these certificates.
+pub(super) fn listed(certificates: &[CertificateDer<'static>]) -> anyhow::Result<ClientConfig> {
+    let verifier = verifier(certificates.to_vec())?;
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }

@@ -13,7 +13,7 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, Request, Url};
 
 use super::outbound::choose;
-use super::{Cause, Outbound, Policy, Trust, describe_proxy_failure, proxies};
+use super::{Cause, CertificateDer, Outbound, Policy, Trust, describe_proxy_failure, proxies};
 use crate::dns;
 
 /// The `Accept` header. Kubernetes serves its OIDC keys only as `application/jwk-set+json`.
@@ -25,8 +25,8 @@ pub struct Get {
     pub url: Url,
     /// Sent as the bearer token.
     pub token: Option<Token>,
-    /// Certificates in PEM, of CAs or of the server itself. `None` trusts the system's CAs.
-    pub ca: Option<Vec<u8>>,
+    /// Certificates of CAs or of the server itself. `None` trusts the system's CAs.
+    pub ca: Option<Vec<CertificateDer<'static>>>,
     /// The limit for connecting and receiving together, excluding the host's first DNS lookup.
     pub timeout: Duration,
     /// The limit on the size of the answer.
@@ -172,7 +172,11 @@ impl Get {
 }
 
 /// Builds the clients on another thread, because that reads the system's CAs from disk.
-async fn outbound(ca: Option<Vec<u8>>, connect_timeout: Duration, proxies: Rules) -> Result<Outbound, Fault> {
+async fn outbound(
+    ca: Option<Vec<CertificateDer<'static>>>,
+    connect_timeout: Duration,
+    proxies: Rules,
+) -> Result<Outbound, Fault> {
     let built = pi_runtime::tasks::on_thread(move || {
         let trust = ca.as_deref().map_or(Trust::System, Trust::Only);
         Outbound::new(&Policy {
@@ -205,8 +209,8 @@ mod tests {
 
     async fn fetch(server: &str, ca: &[u8], variables: &[(&str, &str)]) -> Result<Vec<u8>, Error> {
         let url = format!("https://{server}/canary?canary").parse().unwrap();
-        let get =
-            Get { url, token: None, ca: Some(ca.to_vec()), timeout: Duration::from_secs(60), bytes_max: 2 };
+        let ca = Some(pi_auth::pem::certificates("ca".as_ref(), ca).unwrap_or_default().all);
+        let get = Get { url, token: None, ca, timeout: Duration::from_secs(60), bytes_max: 2 };
         let value = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
         get.send_under(Rules::with_all_proxy(value)).await
     }

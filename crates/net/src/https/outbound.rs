@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use pi_runtime::proxy::{Chosen, Rules};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Certificate, Client, ClientBuilder, Proxy, Request, Response, Url, redirect};
+use rustls::pki_types::CertificateDer;
 
 use super::{Cause, certificate};
 use crate::dns::{self, Fallback};
@@ -37,16 +38,15 @@ pub fn proxies() -> Rules {
     RULES.clone()
 }
 
-/// The certificates that a client trusts. A list is in PEM, and may contain a server's own
-/// certificate.
+/// The certificates that a client trusts. A list may contain a server's own certificate.
 #[derive(Clone, Copy, Debug)]
 pub enum Trust<'a> {
     /// The system's CAs.
     System,
     /// The system's CAs and these certificates.
-    SystemAnd(&'a [u8]),
+    SystemAnd(&'a [CertificateDer<'static>]),
     /// Only these certificates.
-    Only(&'a [u8]),
+    Only(&'a [CertificateDer<'static>]),
 }
 
 /// How an [`Outbound`] connects.
@@ -175,14 +175,11 @@ impl Clients {
             Trust::System => {
                 Ok(Self { client: builder.build().ok().context(NO_SYSTEM_CAS)?, fallback: None })
             }
-            Trust::Only(pem) => Ok(Self { client: trusting_only(pem, builder)?, fallback: None }),
-            Trust::SystemAnd(pem) => {
-                let extra = Certificate::from_pem_bundle(pem)?;
-                let fallback = if extra.is_empty() {
-                    None
-                } else {
-                    Some(trusting_only(pem, policy.client(proxies.clone()))?)
-                };
+            Trust::Only(listed) => Ok(Self { client: trusting_only(listed, builder)?, fallback: None }),
+            Trust::SystemAnd(listed) => {
+                let extra: Vec<_> =
+                    listed.iter().map(|der| Certificate::from_der(der)).collect::<Result<_, _>>()?;
+                let fallback = Some(trusting_only(listed, policy.client(proxies.clone()))?);
                 Ok(Self { client: builder.tls_certs_merge(extra).build()?, fallback })
             }
         }
@@ -200,9 +197,9 @@ impl Clients {
     }
 }
 
-/// Builds a client that trusts only the certificates in `pem`.
-fn trusting_only(pem: &[u8], builder: ClientBuilder) -> anyhow::Result<Client> {
-    Ok(builder.tls_backend_preconfigured(certificate::listed(pem)?).build()?)
+/// Builds a client that trusts only these certificates.
+fn trusting_only(listed: &[CertificateDer<'static>], builder: ClientBuilder) -> anyhow::Result<Client> {
+    Ok(builder.tls_backend_preconfigured(certificate::listed(listed)?).build()?)
 }
 
 /// Whether the system does not trust the server's certificate. macOS reports some self-signed and

@@ -88,7 +88,7 @@ fn ship(
     Ok(shipped)
 }
 
-/// Reads the file of the setting `key`. PEM is normalized, so that older servers read all of it.
+/// Reads the file of the setting `key`. PEM is checked, and converted to UTF-8.
 fn read(key: &str, path: &Path) -> Result<String> {
     if !["user_certificate", "user_key", "ca"].contains(&key) {
         return disk::read(path);

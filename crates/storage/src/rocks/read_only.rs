@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::RocksStore;
 use super::database::{Database, Db, failed_to};
 use super::options::{Options, Setup};
-use super::wal::{Copies, check_manifest, manifest_path};
+use super::wal::{check_manifest, manifest_path, repaired_copies};
 use crate::error::{Error, Result};
 use crate::files::{Layout, at, is_absent};
 use crate::marker::{Expect, Marker};
@@ -65,9 +65,9 @@ fn open(layout: &Layout, store: Uuid) -> Result<Database> {
     check_manifest(&layout.db)?;
     let names = Db::list_cf(&setup.db, &layout.db).map_err(failed)?;
     // RocksDB needs the copies only while it opens.
-    let copies = Copies::repaired(&layout.db)?;
-    if let Some(Copies(dir)) = &copies {
-        setup.db.set_wal_dir(dir);
+    let copies = repaired_copies(&layout.db)?;
+    if let Some(dir) = &copies {
+        setup.db.set_wal_dir(dir.path());
     }
     let families = setup.families(names).map_err(failed)?;
     let db = Db::open_cf_descriptors_read_only(&setup.db, &layout.db, families, false).map_err(failed)?;

@@ -19,15 +19,15 @@ mod decode;
 mod manifest;
 mod records;
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use batch::Batch;
 pub(crate) use batch::put_synced;
 pub(crate) use manifest::{Manifest, check_manifest, manifest_path};
 use records::{NextRecord, Records};
-use uuid::Uuid;
+use tempfile::TempDir;
 
 use crate::error::{Error, Result};
 use crate::files::{at, list};
@@ -86,35 +86,24 @@ fn truncate(path: &Path, offset: u64) -> Result<u64> {
     Ok(len.saturating_sub(offset))
 }
 
-/// A directory with copies of write-ahead logs, truncated at their first hole. Removed on drop.
-pub(crate) struct Copies(pub(crate) PathBuf);
+/// Copies the logs of a database that must not be changed, and truncates the copies at their first
+/// hole. `None` if the logs have no hole.
+pub(crate) fn repaired_copies(db: &Path) -> Result<Option<TempDir>> {
+    let Some(hole) = find(db)? else { return Ok(None) };
+    let dir =
+        tempfile::Builder::new().prefix("pi-region-").permissions(Permissions::from_mode(0o700)).tempdir();
+    let dir = dir.map_err(at("create", &std::env::temp_dir()))?;
 
-impl Copies {
-    /// Copies the logs of a database that must not be changed; `None` if they have no hole.
-    pub(crate) fn repaired(db: &Path) -> Result<Option<Self>> {
-        let Some(hole) = find(db)? else { return Ok(None) };
-        let dir = std::env::temp_dir().join(format!("pi-region-{}", Uuid::new_v4()));
-        DirBuilder::new().mode(0o700).create(&dir).map_err(at("create", &dir))?;
-        let copies = Copies(dir);
-        let copy_of = |wal: &Wal| copies.0.join(wal.path.file_name().unwrap_or_default());
-        for wal in hole.before.iter().chain([&hole.wal]) {
-            fs::copy(&wal.path, copy_of(wal))
-                .map_err(at("create a copy of the write-ahead log", &copy_of(wal)))?;
-        }
-        truncate(&copy_of(&hole.wal), hole.offset)?;
-        for empty in hole.later.iter().map(copy_of) {
-            File::create(&empty).map_err(at("create", &empty))?;
-        }
-        Ok(Some(copies))
+    let copy_of = |wal: &Wal| dir.path().join(wal.path.file_name().unwrap_or_default());
+    for wal in hole.before.iter().chain([&hole.wal]) {
+        fs::copy(&wal.path, copy_of(wal))
+            .map_err(at("create a copy of the write-ahead log", &copy_of(wal)))?;
     }
-}
-
-impl Drop for Copies {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::warn!(%error, path = %self.0.display(), "cannot delete temporary copies of the write-ahead log; delete them manually");
-        }
+    truncate(&copy_of(&hole.wal), hole.offset)?;
+    for empty in hole.later.iter().map(copy_of) {
+        File::create(&empty).map_err(at("create", &empty))?;
     }
+    Ok(Some(dir))
 }
 
 /// The first defect in a sequence of logs.

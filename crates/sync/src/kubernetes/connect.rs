@@ -227,10 +227,10 @@ fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
 
     let path = Path::new(file.filter(|_| data.is_none()).unwrap_or("certificate-authority-data"));
     let certificates = pem::certificates(path, &pem).map_err(|error| error.to_string())?;
-    if let Some(warning) = pem::skipped(path, &pem) {
+    if let Some(warning) = certificates.skipped {
         errln!("warning: {warning}");
     }
-    Ok(Some(certificates.iter().map(|der| der.to_vec()).collect()))
+    Ok(Some(certificates.all.iter().map(|der| der.to_vec()).collect()))
 }
 
 fn unreadable(path: &Path, cause: &KubeconfigError) -> String {

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pi_registry::{Connections, Options, Refused, Settings, TokenServers};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 
 use super::{FILE_BYTES_MAX, files_in};
 use crate::context::{Context, read_file};
@@ -23,14 +25,15 @@ impl CertsDirectories {
         Self(only.map_or_else(|| all.collect(), |only| vec![only]))
     }
 
-    /// The certificates that are trusted for this registry alone.
-    pub(super) fn authorities(&self) -> Option<Vec<u8>> {
-        let mut pem = Vec::new();
+    /// The certificates that are trusted for this registry alone. The pulling programs read only
+    /// plain PEM, so this does not use `pi_auth::pem`.
+    pub(super) fn authorities(&self) -> Option<Vec<CertificateDer<'static>>> {
+        let mut all = Vec::new();
         for file in self.files("crt") {
-            pem.extend(read_file(&file, FILE_BYTES_MAX).unwrap_or_default().iter());
-            pem.push(b'\n');
+            let pem = read_file(&file, FILE_BYTES_MAX).unwrap_or_default();
+            all.extend(CertificateDer::pem_slice_iter(&pem).flatten());
         }
-        Some(pem).filter(|pem| !pem.is_empty())
+        Some(all).filter(|all| !all.is_empty())
     }
 
     /// A client certificate that has its key, without which the pulling programs fail.
@@ -59,13 +62,19 @@ pub(super) async fn uses_plain_http(registry: &str) -> bool {
 }
 
 /// Whether the registry refuses `pi` as it would refuse a client without a certificate.
-pub(super) async fn may_need_client_certificate(registry: &str, ca: Option<Vec<u8>>) -> bool {
+pub(super) async fn may_need_client_certificate(
+    registry: &str,
+    ca: Option<Vec<CertificateDer<'static>>>,
+) -> bool {
     let Ok(connections) = connections(ca, Vec::new()) else { return false };
     let refused = pi_registry::may_need_client_certificate(&connections, registry);
     pi_net::dns::timeout(REGISTRY_TIMEOUT, refused).await.unwrap_or(false)
 }
 
-pub(super) fn connections(ca: Option<Vec<u8>>, insecure: Vec<String>) -> Result<Connections, Refused> {
+pub(super) fn connections(
+    ca: Option<Vec<CertificateDer<'static>>>,
+    insecure: Vec<String>,
+) -> Result<Connections, Refused> {
     let connections = Connections::new(Settings {
         agent: "pi",
         connect_timeout: REGISTRY_TIMEOUT,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use pi_auth::oidc::{KeySet, keys_url};
 use pi_auth::{Token, pem};
-use pi_net::https::{Get, Url};
+use pi_net::https::{CertificateDer, Get, Url};
 use pi_raft::Threads;
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::files::read_bounded;
@@ -119,13 +119,12 @@ fn read_keys(file: &Path) -> Result<(KeySet, String)> {
     parse_keys(&read(file, DOCUMENT_BYTES_MAX)?).with_context(|| format!("cannot use {}", file.display()))
 }
 
-fn read_ca(file: &Path) -> Result<Vec<u8>> {
-    let bytes = read(file, CA_BYTES_MAX)?;
-    pem::certificates(file, &bytes)?;
-    if let Some(warning) = pem::skipped(file, &bytes) {
+fn read_ca(file: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let pem::Certificates { all, skipped } = pem::certificates(file, &read(file, CA_BYTES_MAX)?)?;
+    if let Some(warning) = skipped {
         tracing::warn!("{warning}");
     }
-    Ok(pem::normalize(&bytes).as_bytes().to_vec())
+    Ok(all)
 }
 
 fn read_token(file: &Path) -> Result<Token> {

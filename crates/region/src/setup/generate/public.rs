@@ -45,7 +45,7 @@ pub(super) fn warnings(file: &Path, cluster: &Cluster) -> BTreeSet<String> {
     for path in certificate_files(file, cluster) {
         let text = pem::read(&path).unwrap_or_default();
         warnings.extend(exposed_key(file, cluster, &path, &text));
-        warnings.extend(pem::skipped(&path, text.as_bytes()));
+        warnings.extend(pem::certificates(&path, text.as_bytes()).unwrap_or_default().skipped);
     }
 
     match configured_ca_file(file, cluster).as_deref().map(TrustedCas::read) {

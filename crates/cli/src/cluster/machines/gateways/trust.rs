@@ -118,7 +118,7 @@ pub(super) fn bytes_of(chain: &[CertificateDer<'_>]) -> Vec<u8> {
 
 /// The certificates of a PEM text, in order.
 pub(super) fn certificates(text: &str) -> Vec<CertificateDer<'static>> {
-    pem::certificates(Path::new(""), text.as_bytes()).unwrap_or_default()
+    pem::certificates(Path::new(""), text.as_bytes()).unwrap_or_default().all
 }
 
 /// Whether the certificate is valid, but not for the dialled name.

@@ -1,5 +1,5 @@
 //! Public certificates in the forms in which companies get them. The real `openssl` creates the
-//! files, and runs the commands that the messages advise.
+//! files, and runs the commands that the messages and the manual advise.
 
 use std::fs;
 use std::process::Command;
@@ -12,6 +12,8 @@ use pi_e2e::{Exit, Generated, assert_has, eventually};
 use super::{assert_fails, assert_succeeds, generated, install};
 
 const PUBLIC: &str = "[gateway_settings.tls]\nuser_certificate = 'user.crt'\nuser_key = 'keys/user.key'";
+/// How messages link the manual's table of `openssl` commands.
+const TABLE: &str = "reference/files.md#certificates-and-keys";
 
 /// `sign NAME ISSUER FIRST_DAY LAST_DAY [OPTION…]` prints a certificate for the key `NAME.key`. The
 /// days count from today. `utf16 FILE` prints a file as PowerShell saves it.
@@ -76,15 +78,20 @@ fn advice(message: &str) -> &str {
     command.unwrap_or_else(|| panic!("no advice: {message}"))
 }
 
+/// The command for `file` in the row of the manual's table that begins with `holds`.
+fn conversion(holds: &str, file: &str) -> String {
+    let page = include_str!("../../../../../../docs/reference/files.md");
+    let row = page.lines().find(|line| line.starts_with(&format!("| {holds}")));
+    advice(row.unwrap_or_else(|| panic!("no row for {holds}"))).replace("FILE", file)
+}
+
 #[tokio::test]
-async fn joined_files_are_read_completely_in_any_encoding() {
+async fn joined_files_are_read_completely() {
     let cluster = with_public_certificate().await;
     for join in [
         r#"printf %s "$(cat $1)"; cat $2"#,
         r"for part; do printf '\357\273\277'; sed 's/$/\r/' $part; done",
         r"cat $1; printf 'Bag Attributes\n    friendlyName: Z\374rich\n'; cat $2",
-        "cat $1; utf16 $2",
-        "utf16 $1; cat $2",
         "utf16 $1; utf16 $2",
         "cat $1; sed 's/^/# /' old.crt; openssl x509 -text -in $2",
     ] {
@@ -101,35 +108,55 @@ async fn joined_files_are_read_completely_in_any_encoding() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_the_format_and_the_command_that_converts_it() {
+async fn a_file_with_a_block_in_another_encoding_is_refused() {
+    let cluster = with_public_certificate().await;
+    for create in
+        ["cat leaf.crt; utf16 middle.crt", "utf16 leaf.crt; cat middle.crt", "iconv -t UTF-16LE chain.crt"]
+    {
+        sh(&cluster, &format!("({create}) >user.crt"));
+        assert_fails(&cluster.generate(&[]).await.unwrap(), "save each part as UTF-8");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_links_the_table_whose_command_converts_the_file() {
     const PKCS7: &str = "openssl crl2pkcs7 -nocrl -certfile chain.crt";
     const PKCS12: &str = "openssl pkcs12 -export -in chain.crt -inkey leaf.key -passout pass:made-up";
     const LOCK: &str = "openssl pkey -in leaf.key -aes256 -passout pass:made-up";
     let cluster = with_public_certificate().await;
     sh(&cluster, "cat middle.crt >>trusted.crt");
 
-    for (file, create, cause) in [
-        ("keys/user.key", LOCK, "passphrase"),
-        ("keys/user.key", &format!("{LOCK} -traditional"), "passphrase"),
-        ("keys/user.key", "openssl pkey -in leaf.key -outform der", "DER"),
-        ("keys/user.key", PKCS12, "PKCS#12"),
-        ("user.crt", &format!("{LOCK} -traditional | cat - chain.crt"), "passphrase"),
-        ("user.crt", PKCS12, "PKCS#12"),
-        ("user.crt", "openssl x509 -in leaf.crt -outform der", "DER"),
-        ("user.crt", PKCS7, "PKCS#7"),
-        ("user.crt", &format!("{PKCS7} -outform der"), "PKCS#7"),
-        ("user.crt", &format!("{PKCS7} | sed s/PKCS7-/CERTIFICATE-/"), "PKCS#7"),
-        ("user.crt", "openssl x509 -in leaf.crt -trustout -addtrust serverAuth", "TRUSTED CERTIFICATE"),
-        ("user.crt", "cat root.crt middle.crt leaf.crt", "must come first"),
+    for (file, create, holds) in [
+        ("keys/user.key", LOCK, "a key with a passphrase"),
+        ("keys/user.key", &format!("{LOCK} -traditional"), "a key with a passphrase"),
+        ("keys/user.key", "openssl pkey -in leaf.key -outform der", "a key in binary DER"),
+        ("keys/user.key", PKCS12, "a key in PKCS#12"),
+        ("user.crt", PKCS12, "certificates in PKCS#12"),
+        ("user.crt", "openssl x509 -in leaf.crt -outform der", "a certificate in binary DER"),
+        ("user.crt", PKCS7, "PKCS#7 as text"),
+        ("user.crt", &format!("{PKCS7} -outform der"), "binary PKCS#7"),
+        ("user.crt", &format!("{PKCS7} | sed s/PKCS7-/CERTIFICATE-/"), "PKCS#7 as text"),
+        ("user.crt", "openssl x509 -in leaf.crt -trustout -addtrust serverAuth", "a `TRUSTED"),
+        ("user.crt", "sed 's/ CERT/ X509 CERT/' leaf.crt", "a `TRUSTED"),
     ] {
         sh(&cluster, &format!("{create} >{file}"));
-        let refused = cluster.generate(&[]).await.unwrap();
-        assert!(refused.code == Exit::Error && refused.err.contains(cause), "{create}: {refused:#?}");
+        assert_fails(&cluster.generate(&[]).await.unwrap(), TABLE);
 
         let converted = if file == "user.crt" { "new.crt" } else { "new.key" };
-        sh(&cluster, &format!("echo made-up | {}; mv {converted} {file}", advice(&refused.err)));
+        sh(&cluster, &format!("echo made-up | {}; mv {converted} {file}", conversion(holds, file)));
         assert_accepted(&cluster, create).await;
     }
+}
+
+#[tokio::test]
+async fn the_advice_for_a_chain_in_the_wrong_order_sorts_it() {
+    let cluster = with_public_certificate().await;
+    sh(&cluster, "cat root.crt middle.crt leaf.crt >user.crt");
+    let refused = cluster.generate(&[]).await.unwrap();
+    assert_fails(&refused, "must come first");
+
+    sh(&cluster, &format!("{}; mv new.crt user.crt", advice(&refused.err)));
+    assert_accepted(&cluster, "sorted").await;
 }
 
 #[tokio::test]
@@ -166,25 +193,24 @@ async fn generate_warns_of_a_chain_that_the_configured_cas_refuse() {
 #[tokio::test]
 async fn a_root_that_clients_would_skip_is_named() {
     let cluster = with_public_certificate().await;
-    for create in [
-        "openssl x509 -in root.crt -outform der",
-        "openssl x509 -in root.crt -trustout -addtrust serverAuth",
-        "openssl crl2pkcs7 -nocrl -certfile root.crt",
+    for (create, holds) in [
+        ("openssl x509 -in root.crt -outform der", "a certificate in binary DER"),
+        ("openssl x509 -in root.crt -trustout -addtrust serverAuth", "a `TRUSTED"),
+        ("openssl crl2pkcs7 -nocrl -certfile root.crt", "PKCS#7 as text"),
     ] {
         sh(&cluster, &format!("{create} >part; cat keys/ca/ca.crt part >trusted.crt"));
-        let warning = trust(&cluster).await;
-        assert_has(&warning, &["trusted.crt is skipped"]);
+        assert_has(&trust(&cluster).await, &["trusted.crt is skipped", TABLE]);
         assert_succeeds(&cluster.generate(&[]).await.unwrap(), "clients would refuse user.crt");
 
-        let convert = advice(&warning).replace("FILE", "part");
+        let convert = conversion(holds, "part");
         sh(&cluster, &format!("{convert}; cat keys/ca/ca.crt new.crt >trusted.crt"));
         assert_eq!(trust(&cluster).await, "");
         assert_accepted(&cluster, create).await;
     }
 
-    for damage in ["s/^/  /", "/BEGIN/d"] {
+    for damage in ["s/^/  /", "/END/d"] {
         sh(&cluster, &format!("sed '{damage}' root.crt | cat keys/ca/ca.crt - >trusted.crt"));
-        assert_has(&trust(&cluster).await, &["trusted.crt is skipped", "Each block needs"]);
+        assert_has(&trust(&cluster).await, &["trusted.crt is skipped", TABLE]);
     }
 }
 
@@ -192,7 +218,7 @@ async fn a_root_that_clients_would_skip_is_named() {
 async fn deploy_stops_if_it_cannot_read_the_configured_ca_file() {
     let cluster = with_public_certificate().await;
     for (script, cause) in
-        [("openssl x509 -in root.crt -outform der -out trusted.crt", "DER"), ("rm trusted.crt", "cannot")]
+        [("openssl x509 -in root.crt -outform der -out trusted.crt", TABLE), ("rm trusted.crt", "cannot")]
     {
         sh(&cluster, script);
         let line = format!("cluster deploy --dry-run --wait 1s -f {}", cluster.file());

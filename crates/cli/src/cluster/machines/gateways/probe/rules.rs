@@ -138,14 +138,14 @@ impl ProbeError {
 
 #[cfg(test)]
 mod tests {
+    use pi_test_support::certificates::Identity;
     use rustls::CertificateError::{Expired, NotValidForName};
 
     use super::*;
 
     #[test]
     fn a_chain_is_old_only_if_it_differs_from_every_file_and_all_are_readable() {
-        let [own, public, other] = ["AAAA", "BBBB", "CCCC"]
-            .map(|body| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"));
+        let [own, public, other] = ["own", "public", "other"].map(|name| Identity::new(name, false).pem());
         let is_old = |public: Option<&str>, presented: &str| {
             let files = Certificates { own: own.clone(), public: public.map(str::to_owned) };
             files.is_old(&trust::certificates(presented))
