@@ -58,23 +58,14 @@ impl Identity {
             None => (from_user(configured.user)?, configured.user.keyless()),
         };
 
-        let name = match &identity {
-            Identity::Token(token) if let Some(name) = credential_in(token) => {
-                // The text is not quoted, because it could be a token.
-                let expected = "expected an access key, or TENANT:NAME for a credential from a manifest";
-                pi_auth::declared::access_key(name)
-                    .ok_or_else(|| unusable("credential after `oidc:`", expected))?;
-                Some(name.to_owned())
-            }
-            Identity::Missing if keyless != Keyless::default() || var("PI_TOKEN_FILE").is_some() => None,
-            _ if let Some(field) = keyless.present_fields().first() => {
-                return Err(Unusable::configured(format!(
-                    "a `users` entry in the configuration file has both `{field}` and a key or a fixed token. \
-                     Keep only one of them. To fix the entry, run `pi config set-credentials`"
-                )));
-            }
-            _ => return Ok(identity),
-        };
+        // A token of the form `oidc:NAME` is not sent. It names a credential without a secret key.
+        let name = identity.keyless_name()?;
+        let has_token_source = keyless != Keyless::default() || var("PI_TOKEN_FILE").is_some();
+        let is_keyless = name.is_some() || (identity == Identity::Missing && has_token_source);
+        if !is_keyless {
+            check_unused(&keyless)?;
+            return Ok(identity);
+        }
 
         keyless.check().map_err(|why| unusable("user in the configuration", why))?;
         Ok(Identity::Issued(match keyless.command {
@@ -84,6 +75,17 @@ impl Identity {
             }
             Some(command) => Issued::by_refused_command(name, command),
         }))
+    }
+
+    /// The `NAME` of a token `oidc:NAME`.
+    fn keyless_name(&self) -> Result<Option<String>, Unusable> {
+        let Identity::Token(token) = self else { return Ok(None) };
+        let Some(name) = credential_in(token) else { return Ok(None) };
+
+        // The text is not quoted, because it could be a token.
+        let expected = "expected an access key, or TENANT:NAME for a credential from a manifest";
+        pi_auth::declared::access_key(name).ok_or_else(|| unusable("credential after `oidc:`", expected))?;
+        Ok(Some(name.to_owned()))
     }
 
     /// The identity from options and environment, if they have one.
@@ -176,6 +178,17 @@ fn from_user(user: &User) -> Result<Identity, Unusable> {
              `access-key`, `token`, `insecure-tenant` and `insecure-operator`. To fix the entry, run `pi \
              config set-credentials`",
         )),
+    }
+}
+
+/// Refuses the settings of a keyless login beside a key or a fixed token, which would ignore them.
+fn check_unused(keyless: &Keyless) -> Result<(), Unusable> {
+    match keyless.present_fields().first() {
+        Some(field) => Err(Unusable::configured(format!(
+            "a `users` entry in the configuration file has both `{field}` and a key or a fixed token. Keep \
+             only one of them. To fix the entry, run `pi config set-credentials`"
+        ))),
+        None => Ok(()),
     }
 }
 
