@@ -73,9 +73,8 @@ pub(crate) fn complete_settings(side: Side, cx: &Context) -> Result<Settings> {
         ", which does not exist"
     };
     let file = format!("{}{missing}", path.display());
-    let text =
-        format!("{failure}\nThe configuration file is {file}. To use another, set --config or PI_CONFIG");
-    Err(if let Failure::Usage(_) = failure { Failure::Usage(text) } else { Failure::Local(text) })
+    Err(failure
+        .advise(format!("\nThe configuration file is {file}. To use another, set --config or PI_CONFIG")))
 }
 
 /// The path of the configuration: `--config`, else `PI_CONFIG`, else `~/.pi/config`.
@@ -111,8 +110,11 @@ pub(crate) fn load_current(cx: &Context) -> Result<(ConfigFile, PathBuf)> {
             };
             Err(Failure::local(format!(
                 "{shown}: this credential file does not contain the cluster's address, so it does not work \
-                 with {source}. To add the credential to your configuration: `{unset}pi config \
-                 set-credentials NAME --from-file {}`. Then use --user NAME instead of {source}",
+                 with {source}"
+            ))
+            .advise(format!(
+                "To add the credential to your configuration: `{unset}pi config set-credentials NAME \
+                 --from-file {}`. Then use --user NAME instead of {source}",
                 shell_word(&shown)
             )))
         }
@@ -193,10 +195,12 @@ fn check_not_key_file(path: &Path) -> Result {
         let path = path.display().to_string();
         let renamed = format!("{path}.credential");
         let [from, to] = [&path, &renamed].map(|path| shell_word(path));
-        return Err(Failure::usage(format!(
-            "cannot save settings: {path} is a credential file. To convert it to a configuration file: `mv \
-             {from} {to} && PI_CONFIG={from} pi config import {to}`"
-        )));
+        return Err(Failure::usage(format!("cannot save settings: {path} is a credential file")).advise(
+            format!(
+                "To convert it to a configuration file: `mv {from} {to} && PI_CONFIG={from} pi config \
+                 import {to}`"
+            ),
+        ));
     }
     Ok(())
 }

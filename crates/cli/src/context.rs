@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 
 use crate::args::{DryRun, GlobalArgs};
 use crate::changes::Changes;
-use crate::failure::{Failure, Result};
+use crate::failure::{Cause, Failure, Result};
 use crate::hint::{Audience, CommandLine, Hint};
 use crate::output::labelled;
 
@@ -211,7 +211,7 @@ impl Context {
 
     /// Fails if a write to standard output has failed since the last check.
     pub(crate) fn check_output(&self) -> Result {
-        self.streams.borrow_mut().out_error.take().map_or(Ok(()), |cause| Err(Failure::Output(cause)))
+        self.streams.borrow_mut().out_error.take().map_or(Ok(()), |cause| Err(Cause::Output(cause).into()))
     }
 
     /// Writes text for people to standard output. Control characters are always escaped, because a
@@ -241,7 +241,8 @@ impl Context {
 
     /// Writes `error: [LABEL: ]MESSAGE` and the failure's hint to standard error.
     pub(crate) fn error(&self, label: Option<&str>, failure: &Failure) {
-        let mut message = self.typed.complete_quoted(&failure.to_string(), failure.audience());
+        let message = failure.message(self.changes.no_effect());
+        let mut message = self.typed.complete_quoted(&message, failure.audience());
         if let Some(Hint { text, command }) = failure.hint() {
             message += &format!("{text}:\n  {}", self.typed.complete(command, Audience::User));
         }
@@ -299,9 +300,9 @@ pub(crate) fn unreadable(name: impl std::fmt::Display) -> impl Fn(io::Error) -> 
     move |cause| {
         let text = format!("error reading {name}: {}", pi_client::plain(&cause));
         if cause.kind() == io::ErrorKind::FileTooLarge {
-            Failure::TooLarge(text)
+            Cause::TooLarge(text).into()
         } else {
-            Failure::Local(text)
+            Failure::local(text)
         }
     }
 }

@@ -24,9 +24,12 @@ impl Setting {
     pub(crate) fn check(self, cx: &Context) -> Result {
         match self.empty_source(cx) {
             Some(source) if cx.dry_run != DryRun::Client => Err(Failure::usage(format!(
-                "{source} is empty, so this command would use the default {}. Nothing was changed. Give it \
-                 a value, or {} it to use the default",
-                self.noun(),
+                "{source} is empty, so this command would use the default {}",
+                self.noun()
+            ))
+            .no_effect()
+            .advise(format!(
+                "Give it a value, or {} it to use the default",
                 if source.starts_with('-') { "omit" } else { "unset" }
             ))),
             _ => Ok(()),

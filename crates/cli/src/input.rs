@@ -84,7 +84,7 @@ pub(crate) fn resources(words: &[String]) -> Result<Vec<Names>> {
 
 /// Parses [`resources`] and rejects a mix of secrets and pods.
 pub(crate) fn one_kind(words: &[String]) -> Result<Names> {
-    let both = |_| Failure::usage("secrets and pods cannot be shown together. Specify one type");
+    let both = |_| Failure::usage("secrets and pods cannot be shown together").advise("Specify one type");
     let [names] = resources(words)?.try_into().map_err(both)?;
     Ok(names)
 }
@@ -104,7 +104,7 @@ pub(crate) fn names_of_type(words: &[String], is_type: impl Fn(&str) -> bool) ->
         Some((kind, names)) if is_type(kind) => Some(names.to_vec()),
         _ => words.iter().map(name).collect(),
     };
-    names.ok_or_else(|| Failure::usage("different types cannot be shown together. Specify one type"))
+    names.ok_or_else(|| Failure::usage("different types cannot be shown together").advise("Specify one type"))
 }
 
 fn kind(word: &str) -> Result<Kind> {

@@ -105,10 +105,9 @@ pub(crate) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     if args.check {
         let GlobalArgs { namespace, region, config, context, .. } = &cx.global;
         if namespace.is_some() || !region.is_empty() || config.is_some() || context.is_some() {
-            return Err(Failure::usage(
-                "--check cannot be used with -n, -r, --config or --context. Set the environment variables \
-                 PI_NAMESPACE, PI_REGION, PI_CONFIG or PI_CONTEXT instead. For a kubelet, set them under \
-                 `env` in the CredentialProviderConfig",
+            return Err(Failure::usage("--check cannot be used with -n, -r, --config or --context").advise(
+                "Set the environment variables PI_NAMESPACE, PI_REGION, PI_CONFIG or PI_CONTEXT instead. \
+                 For a kubelet, set them under `env` in the CredentialProviderConfig",
             ));
         }
         return check::run(args, cx).await;
@@ -167,8 +166,9 @@ impl Inputs {
             Ok(Regions::All) => {
                 return Err(Failure::usage(
                     "--all-regions is not supported, because the credential plugin needs an ordered list of \
-                     regions to try. Use -r REGION or -r FIRST,SECOND",
-                ));
+                     regions to try",
+                )
+                .advise("Use -r REGION or -r FIRST,SECOND"));
             }
         };
 
@@ -233,9 +233,11 @@ impl Inputs {
         self.registries = self.secrets.iter().flat_map(served).collect();
         if self.registries.is_empty() {
             return Err(Failure::local(format!(
-                "no registries found in the secrets of namespace {namespace} in region {first}. To create a \
-                 secret: `pi secret create NAME -n {namespace} -r {first}`. To search all namespaces: `pi \
-                 secret list -A -r {first}`"
+                "no registries found in the secrets of namespace {namespace} in region {first}"
+            ))
+            .advise(format!(
+                "To create a secret: `pi secret create NAME -n {namespace} -r {first}`. To search all \
+                 namespaces: `pi secret list -A -r {first}`"
             )));
         }
 
@@ -469,9 +471,8 @@ fn kubelet(inputs: &Inputs) -> Result<Configuration> {
 fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
     let Inputs { regions, namespace, secrets, .. } = inputs;
     let [region] = regions.as_slice() else {
-        return Err(Failure::usage(
-            "a Kubernetes cluster can use the secrets of only one region. Specify one with -r REGION",
-        ));
+        return Err(Failure::usage("a Kubernetes cluster can use the secrets of only one region")
+            .advise("Specify one with -r REGION"));
     };
 
     if secrets.is_empty() {

@@ -19,8 +19,11 @@ pub(crate) fn check_untracked(path: &Path) -> Result {
         return Ok(());
     }
     Err(Failure::local(format!(
-        "Git tracks {path}, so no secret key was written to it. Choose another file, or run `git rm --cached \
-         {path}` and repeat the command",
+        "Git tracks {path}, so no secret key was written to it",
+        path = shell_path(path)
+    ))
+    .advise(format!(
+        "Choose another file, or run `git rm --cached {path}` and repeat the command",
         path = shell_path(path)
     )))
 }

@@ -187,8 +187,7 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Bundle> {
 
     yaml_warnings.iter().take(MESSAGES_MAX).for_each(|warning| cx.warn(warning));
 
-    let documents =
-        documents.map_err(|refusals| Failure::local(format!("{refusals}\nNothing was changed")))?;
+    let documents = documents.map_err(|refusals| Failure::local(refusals).no_effect())?;
     let warn = |place: &str, warnings: &[String]| {
         warnings.iter().for_each(|warning| cx.warn(&format!("{place}: {warning}")));
     };
@@ -204,7 +203,7 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Bundle> {
 pub(crate) fn read_headers(paths: &[PathBuf], cx: &Context) -> Result<Bundle<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|invalid| refusal(place, &invalid));
-    bundle(&source::collect(paths, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
+    bundle(&source::collect(paths, cx)?, read, &mut Vec::new()).map_err(Failure::local)
 }
 
 /// Concatenates the results. If any failed, returns the first errors, one per line.

@@ -109,9 +109,9 @@ pub(crate) fn check_one_server(args: &PayloadArgs) -> Result {
     // Check only the text after `@`, and do not quote the value: it may contain a password.
     let address = args.docker_server.as_deref().and_then(|server| server.rsplit('@').next());
     if address.is_some_and(|address| address.contains(LIST_SEPARATORS)) {
-        return Err(Failure::usage(
-            "--docker-server takes one registry, not a list. Store the login for the first one. Then \
-             add each other one by an update with --merge, --docker-server and --docker-username",
+        return Err(Failure::usage("--docker-server takes one registry, not a list").advise(
+            "Store the login for the first one. Then add each other one by an update with --merge, \
+             --docker-server and --docker-username",
         ));
     }
     Ok(())
@@ -192,7 +192,7 @@ fn finish(
 /// Refuses a date that no list or alert would show.
 pub(crate) fn check_dates(payload: &Payload) -> Result {
     match ignored_dates(payload.expose()).pop() {
-        Some(date) => Err(Failure::local(format!("{}\nNothing was changed", refusal("--from-file", &date)))),
+        Some(date) => Err(Failure::local(refusal("--from-file", &date)).no_effect()),
         None => Ok(()),
     }
 }
@@ -204,9 +204,9 @@ fn read_payload_file(from: &str, cx: &Context) -> Result<(String, Zeroizing<Vec<
         // A path may contain `=`; a key cannot contain `/`.
         Some((key, _)) if !key.contains('/') && !std::path::Path::new(from).exists() => {
             return Err(Failure::usage(format!(
-                "--from-file {from}: the key must be {PAYLOAD_KEY}, not {key:?}. Use --from-file PATH or \
-                 --from-file {PAYLOAD_KEY}=PATH"
-            )));
+                "--from-file {from}: the key must be {PAYLOAD_KEY}, not {key:?}"
+            ))
+            .advise(format!("Use --from-file PATH or --from-file {PAYLOAD_KEY}=PATH")));
         }
         _ => from,
     };
@@ -225,15 +225,13 @@ fn read_options(args: &PayloadArgs, cx: &Context) -> Result<Login> {
     }
 
     if server.is_empty() {
-        return Err(Failure::usage(format!(
-            "--docker-server must not be empty. Omit it to use {DEFAULT_SERVER}"
-        )));
+        return Err(Failure::usage("--docker-server must not be empty")
+            .advise(format!("Omit it to use {DEFAULT_SERVER}")));
     }
 
     if username.is_empty() {
-        return Err(Failure::usage(
-            "--docker-username is missing or empty. Specify the registry user, such as --docker-username=bob",
-        ));
+        return Err(Failure::usage("--docker-username is missing or empty")
+            .advise("Specify the registry user, such as --docker-username=bob"));
     }
 
     if username.contains(':') {
@@ -294,10 +292,8 @@ fn read_password(
     }
     let (place, password) = if let Some(password) = &args.docker_password {
         if password.expose() == "-" {
-            return Err(Failure::usage(
-                "--docker-password takes the password itself, not \"-\". To read it from standard input, \
-                 use --docker-password-stdin",
-            ));
+            return Err(Failure::usage("--docker-password takes the password itself, not \"-\"")
+                .advise("To read it from standard input, use --docker-password-stdin"));
         }
         cx.warn(
             "--docker-password is visible in the process list and your shell history. Omit it to be \
@@ -308,10 +304,8 @@ fn read_password(
         let remedy = "Save a key of several lines to a file, and use --docker-password-file FILE";
         ("the prompt", prompt::hidden_line(&format!("Password for {username} at {server}: "), remedy)?)
     } else {
-        return Err(Failure::usage(
-            "the password is missing, and there is no terminal to prompt for it. Use \
-             --docker-password-stdin or --docker-password-file",
-        ));
+        return Err(Failure::usage("the password is missing, and there is no terminal to prompt for it")
+            .advise("Use --docker-password-stdin or --docker-password-file"));
     };
 
     text::check_password(&password).map_err(|why| refused(place, &why))?;

@@ -22,13 +22,13 @@ const CTRL_C: u8 = 3;
 /// Reads one line, and refuses a paste of several. `remedy` is the advice for that error.
 pub(crate) fn hidden_line(question: &str, remedy: &str) -> Result<Zeroizing<String>> {
     let line = read(question).map_err(|cause| match cause.kind() {
-        io::ErrorKind::Interrupted => Failure::local("interrupted by Ctrl-C. Nothing was changed"),
+        io::ErrorKind::Interrupted => Failure::local("interrupted by Ctrl-C").no_effect(),
         _ => Failure::local(format!("cannot prompt on the terminal: {}", pi_client::plain(&cause))),
     })?;
     line.ok_or_else(|| {
-        Failure::local(format!(
-            "the input has several lines, but the prompt takes only one. Nothing was changed. {remedy}"
-        ))
+        Failure::local("the input has several lines, but the prompt takes only one")
+            .no_effect()
+            .advise(remedy)
     })
 }
 

@@ -108,8 +108,9 @@ fn messages_name_documents_that_an_installed_machine_has() {
             // Comments on the options of `pi` are its help.
             let is_help = path.contains("/args/") && line.contains("///");
             let is_printed = !line.trim().starts_with("//") || is_help;
-            let mut pages =
-                line.split("/usr/share/doc/pi-secrets/").skip(1).filter_map(|it| it.split_once(".md"));
+            // `Failure::guide` adds the directory.
+            let starts = ["/usr/share/doc/pi-secrets/", ".guide(\""].map(|start| line.split(start).skip(1));
+            let mut pages = starts.into_iter().flatten().filter_map(|it| it.split_once(".md"));
             let is_missing = pages.any(|(page, _)| !root().join(format!("docs/{page}.md")).exists());
             let names_the_checkout = is_printed && line.contains("docs/") && !line.contains("<!--");
             if is_missing || names_the_checkout {

@@ -30,6 +30,37 @@ fn no_source_file_is_too_long() {
     );
 }
 
+/// Only the printer knows whether an earlier step of the command has changed something.
+#[test]
+fn only_the_printer_of_pi_says_that_nothing_was_changed() {
+    // `root.rs` has the help on exit codes.
+    let exempt = ["changes.rs", "failure.rs", "root.rs"];
+    let is_checked = |path: &str| {
+        let file = path.strip_prefix("crates/cli/src/");
+        file.is_some_and(|file| {
+            !exempt.contains(&file) && !file.ends_with("tests.rs") && !file.starts_with("cluster")
+        })
+    };
+    let wrong = sources().into_iter().filter(|(path, text)| is_checked(path) && denies_changes(text));
+    report("call `Failure::no_effect` instead", wrong.map(|(path, _)| path).collect());
+}
+
+#[test]
+fn the_rule_for_the_printer_reads_wrapped_strings_but_no_comments() {
+    assert!(denies_changes("\"it failed. Nothing \\\n     was changed\""));
+    assert!(denies_changes("\"so nothing was copied\""));
+    assert!(denies_changes("format!(\"{NO_CHANGE}\")"));
+    assert!(!denies_changes("// Nothing was changed.\nmod tests {\n\"Nothing was changed\""));
+}
+
+fn denies_changes(source: &str) -> bool {
+    let lines = source.lines().take_while(|line| *line != "mod tests {").map(str::trim);
+    let code: String =
+        lines.filter(|line| !line.starts_with("//")).map(|it| it.trim_end_matches('\\')).collect();
+    code.contains("NO_CHANGE")
+        || ["nothing was ", "nothing changed"].iter().any(|it| code.to_lowercase().contains(it))
+}
+
 #[test]
 fn comments_fit_in_100_columns() {
     let files = [sources(), files(".proto")].concat();

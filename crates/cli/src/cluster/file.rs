@@ -41,7 +41,7 @@ use pi_types::terminal::shell_word;
 
 use super::wait::RetryDeadline;
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::{Cause, Failure, Result};
 use crate::session::Session;
 
 /// A cluster file, and the options of the command that reads it.
@@ -172,7 +172,9 @@ impl<'a> ClusterFile<'a> {
         let session = loop {
             match Session::open_as(Side::Operator, cx).await {
                 Ok(session) => break session,
-                Err(Failure::Local(text)) => return Err(Failure::Local(text + &self.config_hint(cx))),
+                Err(failure) if matches!(failure.cause, Cause::Local(_)) => {
+                    return Err(failure.advise(self.config_hint(cx)));
+                }
                 Err(failure) => retry.wait_after(failure, cx).await?,
             }
         };
@@ -180,7 +182,7 @@ impl<'a> ClusterFile<'a> {
         // The configured name is empty only without TLS.
         let (name, configured) = (self.cluster.name.as_str(), &session.cluster_name);
         if !configured.is_empty() && configured != name {
-            return Err(Failure::OtherCluster(format!(
+            return Err(Failure::other_cluster(format!(
                 "{} describes the cluster {name:?}, but `pi` is configured for the cluster {configured:?}. \
                  Set PI_CONFIG to the file `config` that `pi-region generate` wrote",
                 self.path.display()

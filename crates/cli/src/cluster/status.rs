@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::args::Format;
 use crate::context::Context;
-use crate::failure::{EXIT_ALARMED, EXIT_WARNED, Failure, Result};
+use crate::failure::{Cause, EXIT_ALARMED, EXIT_WARNED, Failure, Result};
 use crate::hint::Audience;
 use crate::output::{Table, age, bytes, timestamp};
 use crate::print::{Envelope, Report};
@@ -35,10 +35,10 @@ pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: 
     tally.outcome()?;
     let alarms: Vec<_> = regions.iter().flat_map(|(_, region)| &region.alarms).collect();
     if alarms.iter().any(|alarm| !alarm.warning) {
-        return Err(Failure::Findings(EXIT_ALARMED));
+        return Err(Cause::Findings(EXIT_ALARMED).into());
     }
 
-    if alarms.is_empty() || ignore_warnings { Ok(()) } else { Err(Failure::Findings(EXIT_WARNED)) }
+    if alarms.is_empty() || ignore_warnings { Ok(()) } else { Err(Cause::Findings(EXIT_WARNED).into()) }
 }
 
 /// Rewords "the region is down" for an operator: with the gateway's own cause, which lists the
@@ -48,13 +48,13 @@ fn if_down(failure: Failure, region: Region<'_>) -> Failure {
         && failure.is(reason::REGION_UNAVAILABLE)
         && !causes::has_wrong_seeds(unavailable)
     {
-        return Failure::local(format!(
-            "{}. Check the nodes with `systemctl status pi-region`, or their pods in Kubernetes. If they \
-             are running, `seeds` in the gateway's configuration must lead to their client addresses (usually \
-             port 7101), so also check DNS records and load balancers{}",
-            unavailable.cause,
-            region.timeout_advice()
-        ));
+        return Failure::local(unavailable.cause.to_string())
+            .advise(
+                "Check the nodes with `systemctl status pi-region`, or their pods in Kubernetes. If they \
+                 are running, `seeds` in the gateway's configuration must lead to their client addresses \
+                 (usually port 7101), so also check DNS records and load balancers",
+            )
+            .advise(region.timeout_advice());
     }
     failure
 }

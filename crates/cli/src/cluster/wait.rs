@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use pi_client::reason;
 
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::{Cause, Failure, Result};
 
 /// Poll interval during a key rotation or a membership change.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -88,11 +88,11 @@ impl RetryDeadline {
 /// The text of a failure without the advice for an unknown outcome, which does not apply: every
 /// request can be repeated.
 pub(super) fn cause_of(failure: &Failure) -> String {
-    match failure {
-        Failure::Service { source, .. } if let pi_client::Error::Unknown { cause, .. } = &**source => {
+    match &failure.cause {
+        Cause::Service { source, .. } if let pi_client::Error::Unknown { cause, .. } = &**source => {
             cause.clone()
         }
-        Failure::Unvalidated { cause, .. } => cause.clone(),
+        Cause::Unvalidated { cause, .. } => cause.clone(),
         _ => failure.to_string(),
     }
 }

@@ -2,7 +2,7 @@
 
 use clap_complete::Shell;
 
-use crate::failure::{Failure, Result};
+use crate::failure::{Cause, Failure, Result};
 
 /// The environment variable that the shell script sets to request completions.
 pub(crate) const VARIABLE: &str = "PI_COMPLETE";
@@ -12,7 +12,7 @@ pub(super) fn script(shell: Shell) -> Result<String> {
     let unknown = || Failure::usage(format!("completion is not supported for {shell}"));
     let completer = shells.completer(&shell.to_string()).ok_or_else(unknown)?;
     let mut script = Vec::new();
-    completer.write_registration(VARIABLE, "pi", "pi", "pi", &mut script).map_err(Failure::Output)?;
+    completer.write_registration(VARIABLE, "pi", "pi", "pi", &mut script).map_err(Cause::Output)?;
 
     // These wrap the function that clap's script defines.
     let wrapper = match shell {

@@ -475,7 +475,7 @@ fn warn_of_other_entries(config: &Config, name: &str, cx: &Context) {
 fn set_context(config: &mut Config, name: &str, cluster: Option<String>, cx: &Context) -> Result<String> {
     check_name("context", name)?;
     if cx.global.all_regions {
-        return Err(Failure::usage("a context cannot store --all-regions. List the regions: -r A,B"));
+        return Err(Failure::usage("a context cannot store --all-regions").advise("List the regions: -r A,B"));
     }
 
     let namespace = input::explicit_namespace(cx)?.map(str::to_owned);
@@ -500,9 +500,8 @@ fn set_context(config: &mut Config, name: &str, cluster: Option<String>, cx: &Co
 
 fn use_context(config: &mut Config, name: String, operator: bool) -> Result<String> {
     if config.context(&name).is_none() {
-        return Err(Failure::local(format!(
-            "no context exists with the name: {name:?}. To list them: `pi config get-contexts`"
-        )));
+        return Err(Failure::local(format!("no context exists with the name: {name:?}"))
+            .advise("To list them: `pi config get-contexts`"));
     }
     Ok(if operator {
         config.operator_context = name;

@@ -79,7 +79,7 @@ pub(crate) async fn sync(
     cluster: impl Future<Output = Result<Cluster, pi_sync::Error>>,
 ) -> Result {
     if cx.global.namespace.is_some() {
-        return Err(Failure::usage("-n cannot be used with `pi sync`. Use --namespaces"));
+        return Err(Failure::usage("-n cannot be used with `pi sync`").advise("Use --namespaces"));
     }
     let options = Options {
         rules: Rules::new(args.namespaces.clone())?,
@@ -139,8 +139,8 @@ impl Frontend for Console<'_> {
 impl From<pi_sync::Error> for Failure {
     fn from(error: pi_sync::Error) -> Failure {
         match error {
-            pi_sync::Error::Usage(text) => Failure::Usage(text),
-            pi_sync::Error::Setup(text) => Failure::Local(text),
+            pi_sync::Error::Usage(text) => Failure::usage(text),
+            pi_sync::Error::Setup(text) => Failure::local(text),
             pi_sync::Error::Pi(error) => error.into(),
         }
     }

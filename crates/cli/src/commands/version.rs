@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::args::Format;
 use crate::config::settings;
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::{Cause, Result};
 use crate::print;
 use crate::release;
 use crate::session::fanout::{self, Targets};
@@ -40,7 +40,7 @@ pub(super) async fn run(client_only: bool, format: Option<Format>, cx: &Context)
     if !client_only {
         match servers.query(cx).await {
             Ok(()) => {}
-            Err(usage @ Failure::Usage(_)) => return Err(usage),
+            Err(usage) if matches!(usage.cause, Cause::Usage(_)) => return Err(usage),
             Err(failure) => {
                 let subject = if servers.answered { "regions" } else { "servers" };
                 cx.warn(&format!("cannot get the versions of the {subject}: {failure}"));

@@ -14,9 +14,9 @@ use pi_types::credential::Role;
 use pi_types::terminal::shell_word;
 use pi_types::{PrincipalName, RegionName, TenantId};
 
-use super::restrictions::RestrictionArgs;
+use super::restriction_args::{self, RestrictionArgs};
 use super::tenants::NewTenant;
-use super::{CONFIGURED_OPERATOR, keep_own_regions, open, restrictions, resume, wire_roles};
+use super::{CONFIGURED_OPERATOR, keep_own_regions, open, resume, wire_roles};
 use crate::args::output_file;
 use crate::config::{self, ConfigFile};
 use crate::context::{Context, unreadable};
@@ -73,10 +73,10 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
         (None, None) => return Err(Failure::usage("a NAME is required for the credential")),
     };
 
-    if restrictions::ignores_namespace(&new.grant, cx) {
-        return Err(Failure::usage(
-            "-n does not limit a credential, so nothing was created. To limit a tenant's credential to \
-             namespaces, create it with --namespaces NAMESPACE. Otherwise remove -n",
+    if restriction_args::ignores_namespace(&new.grant, cx) {
+        return Err(Failure::usage("-n does not limit a credential").no_effect().advise(
+            "To limit a tenant's credential to namespaces, create it with --namespaces NAMESPACE. Otherwise \
+             remove -n",
         ));
     }
 
@@ -214,7 +214,7 @@ fn note_audience(new: &KeyFile, session: &Session) {
 }
 
 fn grant(args: &ApiCredentialCreateArgs, cx: &Context) -> Result<Grant> {
-    let raw = restrictions::read(&args.restrictions, cx.now_ms())?;
+    let raw = restriction_args::read(&args.restrictions, cx.now_ms())?;
     if args.tenant.is_none() && raw != Default::default() {
         return Err(Failure::usage("--namespaces, --expires and --issuer require --tenant"));
     }
@@ -224,7 +224,9 @@ fn grant(args: &ApiCredentialCreateArgs, cx: &Context) -> Result<Grant> {
             .map_err(|invalid| Failure::usage(invalid.to_string())),
         (None, _, Some(name), false) => match input::explicit_region(cx) {
             Some(region) => Ok(Grant::Kubelet { node_name: name.clone(), region: input::region(region)? }),
-            None => Err(Failure::usage("--kubelet requires exactly one region. Use --region REGION")),
+            None => {
+                Err(Failure::usage("--kubelet requires exactly one region").advise("Use --region REGION"))
+            }
         },
         (None, _, None, true) => Ok(Grant::Operator),
         _ => Err(Failure::usage(
@@ -253,8 +255,9 @@ async fn open_for(new: &KeyFile, user: Option<&str>, cx: &Context) -> Result<Ses
     {
         return Err(Failure::usage(format!(
             "--set-credentials would overwrite the operator credential {name:?}, which you are currently \
-             using. Choose another name"
-        )));
+             using"
+        ))
+        .advise("Choose another name"));
     }
     Ok(session)
 }

@@ -19,9 +19,9 @@ pub(super) async fn run(name: &CredentialName, cx: &Context) -> Result {
         (grant, stored.principal.parse(), stored.access_key_id.parse())
     else {
         return Err(Failure::local(format!(
-            "credential \"{name}\" has a secret key, which no region stores. If its file is lost, create \
-             another credential and delete this one"
-        )));
+            "credential \"{name}\" has a secret key, which no region stores"
+        ))
+        .advise("If its file is lost, create another credential and delete this one"));
     };
 
     // Only the regions that have the credential can become the file's default.

@@ -13,7 +13,7 @@ use super::fetch::{only_tenant, stored};
 use super::full_name;
 use super::list::{grant, roles, user};
 use super::restrictions::login;
-use crate::failure::{Failure, Result, Tally};
+use crate::failure::{Cause, Failure, Result, Tally};
 use crate::session::{Region, Session};
 
 /// The error for an ambiguous name lists at most this many credentials.
@@ -119,7 +119,7 @@ pub(crate) async fn look_up(
     let list = async |region: Region<'_>| stored(region, tenant).await;
     let (answers, tally) = session.read_each(list).await;
     if answers.is_empty() {
-        return Err(Failure::Counted(tally));
+        return Err(Cause::Counted(tally).into());
     }
 
     session.targets.regions.retain(|region| answers.iter().any(|(answered, _)| answered == region));
@@ -127,11 +127,9 @@ pub(crate) async fn look_up(
         return Ok((answers, tally));
     }
 
-    Err(Failure::local(format!(
-        "nothing was changed, because the name could mean another credential in a region that failed. Use the \
-         access key, or select the other regions: -r {}",
-        session.targets.join(",")
-    )))
+    Err(Failure::local("the name could mean another credential in a region that failed")
+        .no_effect()
+        .advise(format!("Use the access key, or select the other regions: -r {}", session.targets.join(","))))
 }
 
 /// The one credential that `name` means, as the first region that has it stores it.
@@ -146,19 +144,19 @@ pub(crate) fn only<'a>(
 
     match Vec::from_iter(by_key.into_values()).as_slice() {
         [only] => Ok(only),
-        [] => Err(Failure::local(format!(
-            "credential \"{name}\" not found in {}. To list all credentials: `pi credential list`",
-            session.targets.join(", ")
-        ))),
+        [] => {
+            Err(Failure::local(format!("credential \"{name}\" not found in {}", session.targets.join(", ")))
+                .advise("To list all credentials: `pi credential list`"))
+        }
         several => {
             let line = |it: &&Credential| {
                 format!("\n  {}   {}   {}   {}", it.access_key_id, grant(it), roles(it).join(","), login(it))
             };
             let lines: String = several.iter().take(CANDIDATES_MAX).map(line).collect();
-            Err(Failure::local(format!(
-                "{} credentials are named \"{name}\", so nothing was changed. Use an access key, or \
-                 TENANT:NAME if the tenants differ. To compare them: `pi credential list`{lines}",
-                several.len()
+            let cause = format!("{} credentials are named \"{name}\"", several.len());
+            Err(Failure::local(cause).no_effect().advise(format!(
+                "Use an access key, or TENANT:NAME if the tenants differ. To compare them: `pi credential \
+                 list`{lines}"
             )))
         }
     }

@@ -40,7 +40,7 @@ pub(super) async fn check(file: &KeyFile, session: &mut Session) -> Result {
         conflicts.iter().for_each(|conflict| session.cx.warn(conflict));
         return Ok(());
     }
-    Err(Failure::local(format!("nothing was registered:\n  {}", conflicts.join("\n  "))))
+    Err(Failure::local(format!("cannot register the file:\n  {}", conflicts.join("\n  "))).no_effect())
 }
 
 /// Explains how the file exceeds a region's record, if it does.

@@ -79,9 +79,9 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
         Puller::Docker | Puller::Containerd | Puller::Podman => helper::run(args.puller, targets, cx).await,
         Puller::Kubelet => kubelet::run(args, targets, cx).await,
         Puller::Kubernetes => {
-            return Err(Failure::usage(
-                "--check is not supported for kubernetes, which uses no plugin. To list the cluster's \
-                 secrets: `kubectl get secrets`. To test a login: `pi secret verify NAME`",
+            let failure = Failure::usage("--check is not supported for kubernetes, which uses no plugin");
+            return Err(failure.advise(
+                "To list the cluster's secrets: `kubectl get secrets`. To test a login: `pi secret verify NAME`",
             ));
         }
     };

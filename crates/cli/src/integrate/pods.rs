@@ -59,11 +59,10 @@ impl Pods {
     fn read(path: &Path, cx: &Context) -> Result<Self> {
         let file = config::load_key_file(path, cx)?;
         let unfit = || {
-            Failure::usage(format!(
-                "{} is not a credential file for pods. To create one: `pi credential create pods --tenant \
-                 TENANT --role pull --issuer ISSUER --namespace-from-token --output FILE`",
-                path.display()
-            ))
+            Failure::usage(format!("{} is not a credential file for pods", path.display())).advise(
+                "To create one: `pi credential create pods --tenant TENANT --role pull --issuer ISSUER \
+                 --namespace-from-token --output FILE`",
+            )
         };
 
         let (Some(connection), Some(_)) = (&file.connection, file.grant.binding()) else {
@@ -89,9 +88,12 @@ impl Pods {
                 Ok(vec![only.clone()])
             }
             Some(only) => Err(Failure::usage(format!(
-                "--pods points to a credential file that is valid only in region {only}. To use several \
-                 regions, create a credential with -r FIRST,SECOND, or copy this one and export it again"
-            ))),
+                "--pods points to a credential file that is valid only in region {only}"
+            ))
+            .advise(
+                "To use several regions, create a credential with -r FIRST,SECOND, or copy this one and \
+                 export it again",
+            )),
             None => match config::settings(Side::Tenant, cx)?.regions()?.clone() {
                 Regions::One(region) => Ok(vec![region]),
                 Regions::Several(regions) => Ok(regions),

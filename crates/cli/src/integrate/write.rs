@@ -34,7 +34,7 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
         return Err(Failure::local(format!("no entry to write. {}", notes.join(". "))));
     }
 
-    let before = merge(&path, &keys).map_err(|why| Failure::local(format!("{why}. Nothing was changed")))?;
+    let before = merge(&path, &keys).map_err(|why| Failure::local(why).no_effect())?;
     let added: Vec<&String> = keys.iter().filter(|key| !uses_pi(&before, key)).collect();
     if !added.is_empty() {
         cx.changes.record();
@@ -92,12 +92,14 @@ fn file_of(puller: Puller, cx: &Context) -> Result<PathBuf> {
         Puller::Podman => {
             let base = cx.var("XDG_CONFIG_HOME").map(PathBuf::from);
             let base = base.or_else(|| Some(cx.home()?.join(".config")));
-            let unknown = || Failure::local("cannot locate ~/.config. Set HOME or REGISTRY_AUTH_FILE");
+            let unknown =
+                || Failure::local("cannot locate ~/.config").advise("Set HOME or REGISTRY_AUTH_FILE");
             Ok(base.ok_or_else(unknown)?.join("containers/auth.json"))
         }
-        Puller::Kubelet | Puller::Kubernetes => Err(Failure::usage(
-            "--write works only for docker, podman and containerd. Omit it to print the configuration",
-        )),
+        Puller::Kubelet | Puller::Kubernetes => {
+            Err(Failure::usage("--write works only for docker, podman and containerd")
+                .advise("Omit it to print the configuration"))
+        }
     }
 }
 

@@ -76,11 +76,8 @@ pub(crate) async fn read(cx: &Context, wanted: Wanted<'_>) -> Result<(Vec<Login>
 
     let (path, config) = read_config(cx)?;
     if !path.exists() && variable.is_none() {
-        return Err(Failure::local(format!(
-            "no Docker configuration at {}. Run `docker login` first, or set DOCKER_CONFIG to the \
-             directory of config.json",
-            path.display()
-        )));
+        return Err(Failure::local(format!("no Docker configuration at {}", path.display()))
+            .advise("Run `docker login` first, or set DOCKER_CONFIG to the directory of config.json"));
     }
 
     let mut sources = Sources { notes, ..Sources::new(variable.unwrap_or_default(), config) };
@@ -120,11 +117,10 @@ fn at_most_one(lookups: Vec<Lookup>) -> Result<Vec<Lookup>> {
     let shown = Vec::from_iter(lookups.iter().take(SHOWN_MAX).map(|lookup| lookup.server.as_str()));
     let more = if lookups.len() > SHOWN_MAX { ", …" } else { "" };
     Err(Failure::usage(format!(
-        "Docker has logins for {} registries, and every reader of the secret would get them all. Choose one \
-         registry with --docker-server ({}{more})",
-        lookups.len(),
-        shown.join(", ")
-    )))
+        "Docker has logins for {} registries, and every reader of the secret would get them all",
+        lookups.len()
+    ))
+    .advise(format!("Choose one registry with --docker-server ({}{more})", shown.join(", "))))
 }
 
 /// Keeps the lookups for the `stored` registries, so that no credential helper runs for another.
@@ -132,10 +128,13 @@ fn only_stored(mut lookups: Vec<Lookup>, stored: &[String]) -> Result<Vec<Lookup
     lookups.retain(|lookup| stored.iter().any(|registry| same_registry(registry, &lookup.server)));
     if lookups.is_empty() {
         return Err(Failure::usage(format!(
-            "Docker has no login for a registry of the secret ({}). Run `docker login` for one of them, or \
-             name the registry with --docker-server. To add a registry, also specify --merge",
+            "Docker has no login for a registry of the secret ({})",
             or_none(&stored.join(", "))
-        )));
+        ))
+        .advise(
+            "Run `docker login` for one of them, or name the registry with --docker-server. To add a \
+             registry, also specify --merge",
+        ));
     }
     Ok(lookups)
 }
@@ -149,7 +148,7 @@ pub(crate) fn registries_in_variable(cx: &Context) -> Vec<String> {
 /// The path of Docker's configuration.
 pub(crate) fn config_path(cx: &Context) -> Result<PathBuf> {
     let directory = cx.var("DOCKER_CONFIG").map(PathBuf::from).or(cx.home().map(|home| home.join(".docker")));
-    let unknown = || Failure::local("cannot locate ~/.docker. Set HOME or DOCKER_CONFIG");
+    let unknown = || Failure::local("cannot locate ~/.docker").advise("Set HOME or DOCKER_CONFIG");
     Ok(directory.ok_or_else(unknown)?.join("config.json"))
 }
 

@@ -15,7 +15,7 @@ pub(super) fn refuse<'a>(documents: impl IntoIterator<Item = &'a Document>) -> R
     if lines.is_empty() {
         return Ok(());
     }
-    Err(Failure::local(format!("{}\nNothing was changed. Correct or remove the field", lines.join("\n"))))
+    Err(Failure::local(lines.join("\n")).no_effect().advise("Correct or remove the field"))
 }
 
 /// Like [`refuse`], but only warns of a document that all its regions have already stored.

@@ -86,9 +86,8 @@ impl Edit {
         for (key, value) in &self.set {
             let old = secret.labels.insert(key.clone(), value.clone());
             if let Some(old) = old.filter(|old| old != value && !self.overwrite) {
-                return Err(Failure::local(format!(
-                    "secret {name:?} already has the label {key}={old}. To replace it, add --overwrite"
-                )));
+                return Err(Failure::local(format!("secret {name:?} already has the label {key}={old}"))
+                    .advise("To replace it, add --overwrite"));
             }
         }
 

@@ -20,9 +20,9 @@ pub(super) async fn check_no_region_is_a_name(ids: &[Id], session: &Session) -> 
         let is_missing =
             |failure: Failure| failure.is(kind.not_found()) || failure.is(reason::PERMISSION_DENIED);
         if first.get(id, false).await.is_err_and(is_missing) {
-            return Err(Failure::usage(format!(
-                "{name} is a region, but was given as the name of a {kind}. Nothing was changed. Separate \
-                 regions by commas: -r {},{name}. To delete a {kind} of that name, name it alone",
+            let cause = format!("{name} is a region, but was given as the name of a {kind}");
+            return Err(Failure::usage(cause).no_effect().advise(format!(
+                "Separate regions by commas: -r {},{name}. To delete a {kind} of that name, name it alone",
                 session.targets.join(",")
             )));
         }

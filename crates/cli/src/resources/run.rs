@@ -89,10 +89,10 @@ pub(crate) async fn run(args: &RunArgs, cx: &Context) -> Result {
     let Unlisted { rm, attach, stdin, tty, .. } = args.unlisted;
     if rm || attach || stdin || tty {
         return Err(Failure::usage(format!(
-            "--rm, --attach, -i and -t are not supported: {}. To wait for it: `pi wait pod/NAME \
-             --for=condition=ImagesPulled`",
+            "--rm, --attach, -i and -t are not supported: {}",
             unsupported::CONTAINERS
-        )));
+        ))
+        .advise("To wait for it: `pi wait pod/NAME --for=condition=ImagesPulled`"));
     }
 
     let manifest = manifest_of(args)?;
@@ -176,9 +176,9 @@ fn manifest_of(args: &RunArgs) -> Result<Manifest> {
             && manifest["spec"]["containers"][0]["imagePullPolicy"] != json!(policy)
         {
             return Err(Failure::usage(
-                "--overrides replaces the containers, and so cancels --image-pull-policy. Remove that option, \
-                 and set imagePullPolicy in --overrides",
-            ));
+                "--overrides replaces the containers, and so cancels --image-pull-policy",
+            )
+            .advise("Remove that option, and set imagePullPolicy in --overrides"));
         }
     }
     pod::validated(&manifest)

@@ -54,8 +54,8 @@ pub(super) fn check(
         return Err(clap::Error::raw(
             ErrorKind::ArgumentConflict,
             format!(
-                "--namespace (-n) cannot limit this command, which applies to all namespaces. Nothing was \
-                 changed. Remove {remedy}\n"
+                "--namespace (-n) cannot limit this command, which applies to all namespaces. \
+                 Remove {remedy}\n"
             ),
         ));
     }

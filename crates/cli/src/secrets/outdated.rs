@@ -12,7 +12,7 @@ use super::holders::login::Login;
 use super::holders::search::{self, Finding, Search};
 use super::holders::{self, Copies, Holder, Searched};
 use crate::context::Context;
-use crate::failure::{EXIT_DIFFERS, Failure, Result};
+use crate::failure::{Cause, EXIT_DIFFERS, Failure, Result};
 use crate::input;
 use crate::manifest::values::{self, SecretValue};
 use crate::object::{Id, Kind};
@@ -46,7 +46,9 @@ struct Exported {
 pub(crate) async fn run(args: &SecretOutdatedArgs, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, "pi secret outdated")?;
     if args.old_username.as_deref() == Some("") {
-        return Err(Failure::usage("--old-username is empty. Check the variable that sets the option"));
+        return Err(
+            Failure::usage("--old-username is empty").advise("Check the variable that sets the option")
+        );
     }
     let exported = (!args.paths.is_empty()).then(|| read_exported(&args.paths, cx)).transpose()?;
 
@@ -71,7 +73,7 @@ pub(crate) async fn run(args: &SecretOutdatedArgs, cx: &Context) -> Result {
     }
     tally.outcome()?;
     if findings.contains(&Finding::SameUser) || !regions_agree {
-        return Err(Failure::Findings(EXIT_DIFFERS));
+        return Err(Cause::Findings(EXIT_DIFFERS).into());
     }
 
     if findings.is_empty() {

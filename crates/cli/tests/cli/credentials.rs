@@ -349,7 +349,7 @@ fn a_name_selects_a_credential_only_if_it_is_unique() {
 
     // Each region has one credential of the name, but not the same one.
     let ambiguous = home.pi(&["credential", "disable", "alice", "ci"]);
-    ambiguous.fails(Exit::Error, "2 credentials are named \"ci\", so nothing was changed");
+    ambiguous.fails(Exit::Error, "2 credentials are named \"ci\". Nothing was changed");
     assert!(ambiguous.err.contains(&format!("{acme}   tenant/acme")) && ambiguous.err.contains(&zeta));
     home.pi(&["credential", "disable", "alice", "zeta:alice"]).fails(Exit::Error, "\"zeta:alice\" not found");
     home.pi(&["credential", "disable", "a/b"]).fails(Exit::Usage, "expected a credential's NAME");

@@ -75,7 +75,7 @@ fn a_rotation_reaches_every_holder_and_prints_the_changes_the_rest_and_the_undo(
     assert_eq!(pull, ["https://R.test:443/v1/=bob:new-pw", "r.test/team=bob:new-pw"]);
 
     let again = rotate(&home, ROTATE);
-    again.reports("already has this login, so nothing was changed");
+    again.reports("already has this login");
     assert_eq!(rows(&again)[1..], ["us-central1 shop mirror m.test same user"]);
     assert!(!again.err.contains("rollback"), "{again:?}");
 }
@@ -197,7 +197,7 @@ fn fail_if_left_changes_nothing_while_a_login_would_keep_the_old_password() {
         store(&home, "left -n ci -r eu-west1", &[left]);
         for option in [" --dry-run", ""] {
             let refused = home.run_stdin(&format!("{strict}{option}"), "new-pw");
-            refused.reports("error: --fail-if-left: nothing was changed").exits(Exit::Differs);
+            refused.reports("error: --fail-if-left: ").reports("Nothing was changed").exits(Exit::Differs);
             assert_eq!(rows(&refused)[1], format!("eu-west1 ci left {} old password", &left[..6]));
         }
         for place in ["regcred", "regcred -r eu-west1", "pull"] {
@@ -236,7 +236,7 @@ fn fail_if_left_finds_the_old_password_as_a_token_or_as_a_username() {
     ] {
         write(&home, "update", "left", &json!({"auths": {"r.test": entry}}));
         let refused = home.run_stdin(&strict, "new-pw");
-        refused.reports("error: --fail-if-left: nothing was changed").exits(Exit::Differs);
+        refused.reports("error: --fail-if-left: ").reports("Nothing was changed").exits(Exit::Differs);
         assert_eq!(rows(&refused)[1..], ["us-central1 default left r.test old password"], "{entry}");
 
         // Without this option, the advised update would keep the old password as the username.

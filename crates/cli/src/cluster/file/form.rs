@@ -206,14 +206,15 @@ fn explain_unknown_operator(failure: Failure, file: &ClusterFile<'_>, region: &R
     if !failure.is_unknown_credential() {
         return failure;
     }
-    Failure::NeedsOperator(format!(
-        "{failure}\nIf region {} has no data, no credential can be registered there. Its nodes accept only the \
+    Failure::needs_operator(failure.to_string())
+        .advise(format!(
+            "\nIf region {} has no data, no credential can be registered there. Its nodes accept only the \
          operator that was in {} when they started. If that operator is enabled, use its credential. If it \
-         was disabled, do not use it: replace the configured operator, and restart these nodes \
-         (/usr/share/doc/pi-secrets/operating/api-credentials.md)",
-        region.name,
-        file.keys().operator().display()
-    ))
+         was disabled, do not use it: replace the configured operator, and restart these nodes",
+            region.name,
+            file.keys().operator().display()
+        ))
+        .guide("operating/api-credentials.md")
 }
 
 /// Waits a short time for a healthy status, so that the operator's next command works.

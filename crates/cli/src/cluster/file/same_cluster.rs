@@ -36,7 +36,7 @@ impl ClusterFile<'_> {
         }
 
         let is_from_variable = cx.global.config.is_none() && cx.var("PI_CONFIG").is_some();
-        Err(Failure::OtherCluster(format!(
+        Err(Failure::other_cluster(format!(
             "{}{}{} leads to another cluster than {} describes: the nodes of its region {} trust no CA of {}. To use \
              the file's cluster: `export PI_CONFIG={}`. If it is the right cluster, `keys` is outdated: get the \
              latest copy, or see /usr/share/doc/pi-secrets/operating/emergencies.md",

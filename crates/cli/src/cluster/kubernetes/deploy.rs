@@ -153,7 +153,7 @@ impl<'a> Plan<'a> {
     ) -> Result<Self> {
         let release = Release::open(file, region, &args.kubernetes, preview, cx).await?;
         if let (Err(cause), true) = (&release.leader, release.has_unknown_ca) {
-            return Err(Failure::OtherCluster(cause.clone()));
+            return Err(Failure::other_cluster(cause.clone()));
         }
         if release.is_formed() && !release.has_namespace {
             return Err(namespace_is_missing(&release));

@@ -75,7 +75,9 @@ impl<'a> Release<'a> {
         // A restore must work with an outdated `keys`, which looks like another cluster's to the
         // nodes.
         let (leader, has_unknown_ca) = match ask_leader(file, region, preview, cx).await {
-            Err(Failure::OtherCluster(cause)) if objects.gateways().is_some() => (Err(cause), true),
+            Err(failure) if failure.is_other_cluster() && objects.gateways().is_some() => {
+                (Err(failure.to_string()), true)
+            }
             answer => (answer?, false),
         };
         if leader.is_err() && !objects.serving_nodes().is_empty() {

@@ -166,7 +166,7 @@ impl<'a> Gateways<'a> {
     ) -> Result<InspectRegionResponse> {
         let direct = &through(gateways, cx);
         let cause = match FileRegion::brief_status(self.file, region, direct).await.flatten() {
-            Err(cause) if !matches!(cause, Failure::OtherCluster(_)) => cause,
+            Err(cause) if !cause.is_other_cluster() => cause,
             status => return status,
         };
 

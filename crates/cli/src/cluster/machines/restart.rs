@@ -125,7 +125,7 @@ async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Con
     for answer in join_all(asked).await {
         let status = match answer.flatten() {
             Ok(status) => status,
-            Err(failure @ Failure::OtherCluster(_)) => return Err(failure),
+            Err(failure) if failure.is_other_cluster() => return Err(failure),
             Err(_) => continue,
         };
 

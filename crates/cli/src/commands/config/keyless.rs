@@ -77,9 +77,10 @@ impl Consent {
             }
         }
         Err(Failure::local(format!(
-            "{file} names the login command {program:?}, which would run with your permissions. Nothing was \
-             changed. Read the file's `exec` section. If you trust it, repeat this command with --allow-exec"
-        )))
+            "{file} names the login command {program:?}, which would run with your permissions"
+        ))
+        .no_effect()
+        .advise("Read the file's `exec` section. If you trust it, repeat this command with --allow-exec"))
     }
 }
 

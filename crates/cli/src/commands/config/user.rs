@@ -58,11 +58,9 @@ pub(super) fn set_credentials(args: &SetCredentialsArgs, cx: &Context) -> Result
     }
 
     if identities == 0 && region.is_none() && !args.keyless.is_given() {
-        return Err(Failure::usage(format!(
-            "nothing to set: specify --access-key KEY or --from-file FILE. To delete the user: \
-             `pi config delete-credentials {}`",
-            shell_word(&args.name)
-        )));
+        return Err(Failure::usage("nothing to set: specify --access-key KEY or --from-file FILE").advise(
+            format!("To delete the user: `pi config delete-credentials {}`", shell_word(&args.name)),
+        ));
     }
 
     let file = args.from_file.as_ref().map(|file| load_key_file(file, cx)).transpose()?;
@@ -146,9 +144,9 @@ fn read_keys(
             Hidden::new(prompt::hidden_line(&format!("Secret key of {access_key}: "), remedy)?.as_str())
         }
         (None, _) => {
-            return Err(Failure::usage(
-                "the secret key is missing. Pass it on standard input with --secret-key-stdin, or run the \
-                 command in a terminal to be prompted",
+            return Err(Failure::usage("the secret key is missing").advise(
+                "Pass it on standard input with --secret-key-stdin, or run the command in a terminal to be \
+                 prompted",
             ));
         }
     };

@@ -62,7 +62,7 @@ impl Listing {
             if !read.ignore_not_found {
                 let missing =
                     format!("{} {name:?} not found in {}", self.of.as_str(), session.targets.join(", "));
-                cx.error(None, &Failure::Local(missing));
+                cx.error(None, &Failure::local(missing));
                 tally.failed += 1;
                 tally.done = rows.len();
             }

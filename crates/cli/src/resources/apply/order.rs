@@ -158,14 +158,15 @@ impl Shipment<'_> {
     ) -> Result<Done> {
         let outcome = if self.verb == Verb::Create && self.batch.has(region, id) {
             Err(Failure::local(format!(
-                "{} {:?} would already exist, because an earlier document creates it. Remove one of them",
+                "{} {:?} would already exist, because an earlier document creates it",
                 id.kind, id.name
-            )))
+            ))
+            .advise("Remove one of them"))
         } else {
             work.await
         };
 
-        let located = |failure| Failure::At { place: header.place.clone(), failure: Box::new(failure) };
+        let located = |failure: Failure| failure.at(header.place.clone());
         if self.has_several_documents { outcome.map_err(located) } else { outcome }
     }
 }

@@ -29,9 +29,8 @@ pub(crate) fn is_type(word: &str) -> bool {
 /// Prints the events of the pods in a namespace, or in all.
 pub(crate) async fn get(words: &[String], read: &ReadOptions, cx: &Context) -> Result {
     if !input::names_of_type(words, is_type)?.is_empty() || read.output == Some(Format::Name) {
-        return Err(Failure::usage(format!(
-            "events have no names. To see those of one pod, use --field-selector {POD_NAME}=NAME"
-        )));
+        return Err(Failure::usage("events have no names")
+            .advise(format!("To see those of one pod, use --field-selector {POD_NAME}=NAME")));
     }
     read.allow_only(&["--field-selector", "--all-namespaces", "--stale"])?;
     read.check_fields(&[], &FIELDS)?;

@@ -35,10 +35,10 @@ impl<'a> Sources<'a> {
         match self.0.iter().find(|(_, other)| other.username != login.username) {
             None => Ok(login),
             Some((other, _)) => Err(Failure::usage(format!(
-                "the username of secret \"{}\" differs between {} and {}. Specify the user of the new \
-                 password with --docker-username",
+                "the username of secret \"{}\" differs between {} and {}",
                 first.id.name, first.region, other.region
-            ))),
+            ))
+            .advise("Specify the user of the new password with --docker-username")),
         }
     }
 
@@ -49,11 +49,15 @@ impl<'a> Sources<'a> {
         let (name, region) = (&first.id.name, &first.region);
 
         if let Some((other, _)) = pending.iter().find(|(_, login)| !login.equals(old)) {
+            let (elsewhere, namespace) = (&other.region, &first.id.namespace);
             return Err(Failure::local(format!(
-                "secret \"{name}\" has different logins in {region} and {0}, so the old login is unknown. \
-                 Nothing was changed. Check who stored each: `pi secret history {name} -n {1} -r \
-                 {region},{0}`. Then rotate one region at a time, with -r",
-                other.region, first.id.namespace
+                "secret \"{name}\" has different logins in {region} and {elsewhere}, so the old login is \
+                 unknown"
+            ))
+            .no_effect()
+            .advise(format!(
+                "Check who stored each: `pi secret history {name} -n {namespace} -r {region},{elsewhere}`. \
+                 Then rotate one region at a time, with -r"
             )));
         }
 
@@ -66,11 +70,15 @@ impl<'a> Sources<'a> {
             let user = if old.username == new.username { "" } else { " --docker-username=USER" };
             return Err(Failure::local(format!(
                 "secret \"{name}\" was created in {region} after {} got the new login, so its login may not \
-                 be the old one. Nothing was changed. Check who stored it: `pi secret history {name} -n \
-                 {namespace} -r {region}`. To change only this secret: `pi secret update {name} \
-                 --docker-server={server}{user} --docker-password-stdin -n {namespace} -r {region}`. To \
-                 replace its login in all namespaces, repeat this command with -r {region}",
+                 be the old one",
                 rotated.region
+            ))
+            .no_effect()
+            .advise(format!(
+                "Check who stored it: `pi secret history {name} -n {namespace} -r {region}`. To change only \
+                 this secret: `pi secret update {name} --docker-server={server}{user} \
+                 --docker-password-stdin -n {namespace} -r {region}`. To replace its login in all \
+                 namespaces, repeat this command with -r {region}"
             )));
         }
         Ok(Some(old))

@@ -47,10 +47,12 @@ pub(super) async fn check(new: &Payload, old: &Login, options: &RegistryArgs, cx
             untested("the registry refuses it, and the old password too");
         }
         Verdict::Refused => {
-            return Err(Failure::local(format!(
-                "{registry} refuses the new login, but not the old one. Nothing was changed. Check the \
-                 username and the password. If the registry will accept them only later, add --force"
-            )));
+            return Err(Failure::local(format!("{registry} refuses the new login, but not the old one"))
+                .no_effect()
+                .advise(
+                    "Check the username and the password. If the registry will accept them only later, add \
+                     --force",
+                ));
         }
     }
     Ok(())

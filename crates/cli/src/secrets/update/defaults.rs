@@ -52,10 +52,12 @@ impl Update<'_> {
                 if agreed.as_ref().is_some_and(|other| !is_same_login(&other.options, &target.options)) {
                     return Err(Failure::usage(format!(
                         "the registry or username of secret \"{}\" differs between {region} and another \
-                         region. Update one region at a time, or specify --docker-server and \
-                         --docker-username",
+                         region",
                         self.id.name
-                    )));
+                    ))
+                    .advise(
+                        "Update one region at a time, or specify --docker-server and --docker-username",
+                    ));
                 }
                 emails.insert(target.options.docker_email.clone());
                 agreed = Some(target);
@@ -189,9 +191,9 @@ impl Update<'_> {
                  writer can change it"
             ),
         };
-        Err(Failure::usage(format!(
-            "{cause}. Nothing was sent. Specify the registry that the new password is for with \
-             --docker-server. To see the changes: `pi secret history {name} -n {namespace} -r {region}`"
+        Err(Failure::usage(cause).no_effect().advise(format!(
+            "Specify the registry that the new password is for with --docker-server. To see the changes: \
+             `pi secret history {name} -n {namespace} -r {region}`"
         )))
     }
 
@@ -216,9 +218,10 @@ impl Update<'_> {
     fn cannot_look_up(&self, region: Region<'_>) -> Failure {
         Failure::usage(format!(
             "you do not have permission to look up the registry and username of secret \"{}\" in {region}, \
-             which needs the role \"access\". Specify --docker-server and --docker-username",
+             which needs the role \"access\"",
             self.id.name
         ))
+        .advise("Specify --docker-server and --docker-username")
     }
 }
 

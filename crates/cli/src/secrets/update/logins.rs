@@ -75,20 +75,27 @@ impl Update<'_> {
         let adds = new.is_empty() || new.iter().any(|login| !old.has_registry(login.address));
         if adds && !stored.is_empty() {
             return Err(Failure::usage(format!(
-                "secret \"{name}\" in {region} has no login for that registry, only for {}. Nothing was \
-                 changed. To add the registry, use --merge with --docker-server. To replace all logins, use \
-                 --from-file, or `pi apply`",
+                "secret \"{name}\" in {region} has no login for that registry, only for {}",
                 stored.join(", ")
-            )));
+            ))
+            .no_effect()
+            .advise(
+                "To add the registry, use --merge with --docker-server. To replace all logins, use \
+                 --from-file, or `pi apply`",
+            ));
         }
 
         if old.logins.is_empty() && !dropped.is_empty() {
             return Err(Failure::usage(format!(
                 "secret \"{name}\" in {region} also has a login for {}, and keeping it needs the role \
-                 \"access\". Nothing was changed. Use a credential with that role, or give each registry its \
-                 own secret. To replace all logins, use --from-file",
+                 \"access\"",
                 dropped.join(", ")
-            )));
+            ))
+            .no_effect()
+            .advise(
+                "Use a credential with that role, or give each registry its own secret. To replace all \
+                 logins, use --from-file",
+            ));
         }
         Ok(())
     }
@@ -102,17 +109,23 @@ impl Update<'_> {
         if is_other_user && self.takes_stored_registries() {
             return Err(Failure::usage(format!(
                 "Docker's login for {registry} belongs to another user than the one in secret \"{name}\" in \
-                 {region}. Nothing was changed. Name the registry to update with --docker-server"
-            )));
+                 {region}"
+            ))
+            .no_effect()
+            .advise("Name the registry to update with --docker-server"));
         }
 
         let is_new_login = is_other_user || !old.has_registry(login.address);
         let sets_mark = self.annotations.as_ref().is_some_and(|it| it.as_map().contains_key(PERSONAL_LOGINS));
         if is_new_login && !sets_mark && Personal::of(&old.secret.annotations).contains(login.address) {
             return Err(Failure::usage(format!(
-                "secret \"{name}\" in {region} marks its login for {registry} as personal, so no machine would \
-                 get the new one. Nothing was changed. Store it in another secret, or add --merge --annotation \
-                 {PERSONAL_LOGINS}=LIST, with the registries whose logins stay personal"
+                "secret \"{name}\" in {region} marks its login for {registry} as personal, so no machine \
+                 would get the new one"
+            ))
+            .no_effect()
+            .advise(format!(
+                "Store it in another secret, or add --merge --annotation {PERSONAL_LOGINS}=LIST, with the \
+                 registries whose logins stay personal"
             )));
         }
         Ok(())
@@ -124,10 +137,10 @@ impl Update<'_> {
             return Ok(());
         }
         Err(Failure::local(format!(
-            "the registry or username of secret \"{}\" was changed concurrently. Your update was not applied. \
-             Run the command again",
+            "the registry or username of secret \"{}\" was changed concurrently. Your update was not applied",
             self.id.name
-        )))
+        ))
+        .advise("Run the command again"))
     }
 
     /// Refuses to skip or remove a stored login only because Docker's credential helper has failed.
@@ -138,11 +151,12 @@ impl Update<'_> {
             return Ok(());
         }
         Err(Failure::local(format!(
-            "secret \"{}\" has a login for {}, but Docker's login for it is unreadable or unusable. Nothing was \
-             changed. Fix the credential helper, or add --merge to update only the usable logins",
+            "secret \"{}\" has a login for {}, but Docker's login for it is unreadable or unusable",
             self.id.name,
             unusable.join(", ")
-        )))
+        ))
+        .no_effect()
+        .advise("Fix the credential helper, or add --merge to update only the usable logins"))
     }
 
     /// Returns a warning for each login that a whole new payload removes. Refuses a removal that no
@@ -150,11 +164,14 @@ impl Update<'_> {
     fn check_removals(&self, region: Region<'_>, dropped: &[String]) -> Result<Vec<String>> {
         if self.args.purge && !dropped.is_empty() {
             return Err(Failure::usage(format!(
-                "--purge would erase the login for {} in region {region}, because the update has none for it. \
-                 Nothing was changed. Check the registry's address, or add --merge to keep the login. If the \
-                 update is right, run it without --purge. Then run an update with only --purge",
+                "--purge would erase the login for {} in region {region}, because the update has none for it",
                 dropped.join(", ")
-            )));
+            ))
+            .no_effect()
+            .advise(
+                "Check the registry's address, or add --merge to keep the login. If the update is right, \
+                 run it without --purge. Then run an update with only --purge",
+            ));
         }
 
         let warning =

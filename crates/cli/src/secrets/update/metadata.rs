@@ -44,11 +44,12 @@ impl Update<'_> {
             return Ok(());
         }
         Err(Failure::usage(format!(
-            "secret \"{}\" in {region} has {kind} that the command does not name: {}. Nothing was changed. To \
-             keep them, add --merge. To remove them, add --clear-{kind}",
+            "secret \"{}\" in {region} has {kind} that the command does not name: {}",
             self.id.name,
             dropped.join(", ")
-        )))
+        ))
+        .no_effect()
+        .advise(format!("To keep them, add --merge. To remove them, add --clear-{kind}")))
     }
 }
 

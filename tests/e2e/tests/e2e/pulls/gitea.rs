@@ -80,7 +80,7 @@ async fn only_an_image_shows_that_gitea_lets_a_valid_login_pull_nothing() {
 
     for wrong in ["wrong-password", &gitea.create_token(&user, "narrow", "read:user")] {
         assert_has(&test("--verify", &user, wrong, Exit::Error).await, &["401", "scope"]);
-        assert_has(&test(&with_image, &user, wrong, Exit::Error).await, &["401", "nothing was stored"]);
+        assert_has(&test(&with_image, &user, wrong, Exit::Error).await, &["401", "Nothing was changed"]);
     }
 
     let outsider = gitea.create_user();
@@ -88,6 +88,6 @@ async fn only_an_image_shows_that_gitea_lets_a_valid_login_pull_nothing() {
     assert_has(&accepted, &["the login works", "note: no pull was tested", "--verify-image"]);
     assert_has(
         &test(&with_image, &outsider, PASSWORD, Exit::Error).await,
-        &["permissions", "nothing was stored"],
+        &["permissions", "Nothing was changed"],
     );
 }

@@ -253,7 +253,7 @@ async fn the_job_revokes_no_token_that_a_secret_has() {
     // Gitea ignores the username that comes with a token.
     let old = job.stored_token("regcred");
     job.store(&format!("renamed -n ci -r {EU}"), "other", &old);
-    job.run().reports("--fail-if-left: nothing was changed").exits(Exit::Differs);
+    job.run().reports("--fail-if-left: the logins marked").exits(Exit::Differs);
     assert_eq!(job.stored_token("regcred"), old);
     job.shell(&filled(&update, "renamed", HOST)).succeeded();
     job.run().succeeded();

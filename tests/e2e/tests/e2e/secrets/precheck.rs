@@ -75,7 +75,7 @@ async fn a_refused_credential_is_stored_by_no_command_in_no_region() {
     ] {
         let ran = site.verified(&line, Exit::Error).await;
         assert!(ran.err.contains(&format!("{address}: 401 Unauthorized")), "{line}: {ran:?}");
-        assert!(ran.out.is_empty() && ran.err.contains("nothing was stored"), "{line}: {ran:?}");
+        assert!(ran.out.is_empty() && ran.err.contains("Nothing was changed"), "{line}: {ran:?}");
     }
 
     site.registry.push("team/app", "v1", 1_000).await.unwrap();

@@ -53,7 +53,7 @@ impl Type {
     /// Validates a name. The error does not quote it, because it could be a secret key.
     pub(super) fn check_name(self, name: &str) -> Result {
         match self {
-            Self::Credential => name.parse::<CredentialName>().map(drop).map_err(Failure::Usage),
+            Self::Credential => name.parse::<CredentialName>().map(drop).map_err(Failure::usage),
             // An issuer's name has the same form as a tenant's.
             _ => name.parse::<TenantId>().map(drop).map_err(|_| {
                 Failure::usage(format!(
