@@ -4,7 +4,8 @@
 //! | module | job |
 //! |---|---|
 //! | `machines` | `deploy`, `restart` and `restore`, for machines that `ssh` reaches |
-//! | `options`, `generator`, `restore`, `pi_region` | what both platforms share |
+//! | `options`, `generator`, `preview`, `restore` | what both platforms share |
+//! | `program`, `pi_region` | run other programs |
 //! | `kubernetes` | `deploy` and `restore`, for regions in Kubernetes |
 //! | `rollout` | the command of the Helm chart's Jobs |
 //! | `workload` | reads the Kubernetes objects that both of those see |
@@ -25,6 +26,8 @@ mod machines;
 mod members;
 mod options;
 mod pi_region;
+mod preview;
+mod program;
 mod restore;
 mod rollout;
 mod status;
@@ -328,7 +331,7 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         // These commands take their regions from a cluster file.
         ClusterCommand::Deploy(args) => deploy(&args, cx).await,
         ClusterCommand::Restart(args) => machines::restart::run(&args, cx).await,
-        ClusterCommand::Restore(args) => restore(&args.with_backup(), cx).await,
+        ClusterCommand::Restore(args) => restore(&args.with_backup()?, cx).await,
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
             file::form::run(&ClusterFile::load(&path, wait, cx)?, forming, tenant, cx).await

@@ -15,6 +15,7 @@
 
 pub mod formed;
 pub mod gateways;
+pub mod generated;
 mod host;
 mod kubernetes;
 pub mod layout;

@@ -7,7 +7,7 @@
 //! each machine, [`install`] puts the bundle in place, and [`machine`] handles owners and systemd.
 //! For a region in Kubernetes, `kubernetes.rs` turns the bundles into Secrets and Helm values, and
 //! [`pod`] prepares a volume. [`restore`] describes a backup and a machine for
-//! `pi cluster restore`.
+//! `pi cluster restore`. [`report`] prints what `generate` and `rotate` have done.
 //!
 //! - **Invariant:** `generate` never overwrites or deletes a key.
 //! - **Invariant:** `install` formats only an empty directory, and only until `format_until`.
@@ -29,6 +29,7 @@ pub(crate) mod machine;
 mod operator;
 mod output;
 pub(crate) mod pod;
+pub(crate) mod report;
 pub(crate) mod restore;
 pub(crate) mod rotate;
 mod servers;

@@ -17,11 +17,13 @@
 //! |---|---|
 //! | `form`, `routes`, `credentials` | form regions, check the gateways, create first credentials |
 //! | `apply`, `region` | change a region's members until they match the file |
+//! | `certificates` | read the certificates in the directory, and judge a public one |
 //! | `issuers` | refuse to remove an issuer that is in use |
 //! | `order` | choose the next node to restart, for machines and pods |
 //! | `record`, `same_cluster` | remember a formed region, and recognise another cluster's |
 
 pub(super) mod apply;
+pub(super) mod certificates;
 mod credentials;
 pub(super) mod form;
 pub(super) mod issuers;

@@ -7,27 +7,34 @@
 //! | module | job |
 //! |---|---|
 //! | `deploy`, `restore` | the commands of those names |
-//! | `release` | one region's release: what its namespace has, and the steps that change it |
+//! | `place` | choose a region's Kubernetes cluster, and log in |
+//! | `release` | one region's release: what its namespace has, and who applies the chart |
 //! | `checks`, `keys` | what the commands refuse before they change anything |
-//! | `hold`, `progress` | wait for held pods, and for the rollout |
-//! | `kubectl`, `helm`, `program`, `objects` | run those programs, and read what they print |
+//! | `plan` | what `deploy` will change in one region |
+//! | `upgrade`, `hold`, `progress` | wait for Helm, for held pods, and for the rollout |
+//! | `interrupt` | end cleanly at a signal |
+//! | `kubectl`, `chart`, `helm`, `objects` | run kubectl and Helm, and read what they print |
 //!
 //! **Invariants:**
 //! - The commands keep no record of their progress, so a second run finishes an interrupted one.
 //! - They never run Git, delete no volume and no key, and never form a region.
 //! - No key reaches a command line, Helm or the output.
 
+mod chart;
 mod checks;
 pub(crate) mod deploy;
 mod helm;
 mod hold;
+mod interrupt;
 mod keys;
 mod kubectl;
 mod objects;
-mod program;
+mod place;
+mod plan;
 mod progress;
 mod release;
 pub(crate) mod restore;
+mod upgrade;
 
 /// The directory of the guides that messages name.
 const GUIDES: &str = "/usr/share/doc/pi-secrets/operating";

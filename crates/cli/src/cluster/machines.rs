@@ -8,11 +8,10 @@
 //! |---|---|
 //! | `deploy`, `restart`, `restore` | the commands of those names |
 //! | `installer`, `accepted` | install the files, and check that the servers have loaded them |
-//! | `gateways`, `certificates` | change gateways one at a time, and check each as a client would |
+//! | `gateways` | change gateways one at a time, and check each as a client would |
 //! | `ssh`, `dial`, `pi_region` | run a command, reach a port, and read what `pi-region` prints |
 
 mod accepted;
-mod certificates;
 pub(crate) mod deploy;
 mod dial;
 mod gateways;

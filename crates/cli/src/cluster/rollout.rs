@@ -35,12 +35,12 @@ use pi_cluster_file::{Kubernetes, Region};
 
 use self::pods::{CLAIMS, Namespace, PODS, Pod, Pods, STATEFUL_SETS};
 use self::revision::Revision;
-use self::rules::{Deployed, Release, Verdict};
+use self::rules::{Deployed, Listed, Values, Verdict};
 use super::file::order::{self, Next, Process, Processes};
 use super::file::region::FileRegion;
 use super::file::{ClusterFile, issuers};
 use super::wait::{RetryDeadline, cause_of};
-use super::workload::{CONFIG_ANNOTATION, annotation, pod_name};
+use super::workload::pod_name;
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -217,7 +217,7 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> R
 pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
-    let release = Release::from_variables(|name| cx.var(name).map(str::to_owned));
+    let release = Values::from_variables(|name| cx.var(name).map(str::to_owned)).map_err(Failure::local)?;
     let judge = async || {
         let deployed = read_deployed(file, region, &release, &namespace, cx).await?;
         let verdict =
@@ -261,9 +261,8 @@ async fn check_issuers(file: &ClusterFile<'_>, region: &Region, deployed: &Deplo
     // The Jobs' cluster file has no issuers. An earlier chart does not set the variable.
     let Some(kept) = cx.var("CHART_NODE_CONFIG").and_then(issuers::of_node_config) else { return Ok(()) };
 
-    let templates = deployed.stateful_sets.values().map(|set| &set["spec"]["template"]);
-    let configs =
-        templates.chain(deployed.pods.values()).filter_map(|pod| annotation(pod, CONFIG_ANNOTATION));
+    let configs = deployed.stateful_sets.values().map(|set| &set.config);
+    let configs = configs.chain(deployed.pods.values().map(|pod| &pod.config)).filter_map(Option::as_deref);
     if configs.filter_map(issuers::of_node_config).all(|present| present.is_subset(&kept)) {
         return Ok(());
     }
@@ -274,7 +273,7 @@ async fn check_issuers(file: &ClusterFile<'_>, region: &Region, deployed: &Deplo
 async fn read_deployed(
     file: &ClusterFile<'_>,
     region: &Region,
-    release: &Release,
+    release: &Values,
     namespace: &Namespace,
     cx: &Context,
 ) -> Result<Deployed> {
@@ -286,15 +285,15 @@ async fn read_deployed(
         if is_permitted { namespace.list(kind).await } else { Ok(BTreeMap::new()) }
     };
 
-    // A new namespace gets the Jobs' credential only after this check.
-    let settings = config::settings(Side::Operator, cx).ok();
-    let mut deployed = Deployed {
+    let mut deployed = Deployed::new(&Listed {
         stateful_sets: namespace.list(STATEFUL_SETS).await?,
         pods: list(PODS, may_list_pods).await?,
-        claims: list(CLAIMS, may_list_claims).await?.into_keys().collect(),
-        cluster_name: settings.map(|it| it.cluster_name("")).filter(|name| !name.is_empty()),
-        leader: Err("the leader was not asked".to_owned()),
-    };
+        claims: list(CLAIMS, may_list_claims).await?,
+    });
+
+    // A new namespace gets the Jobs' credential only after this check.
+    let settings = config::settings(Side::Operator, cx).ok();
+    deployed.cluster_name = settings.map(|it| it.cluster_name("")).filter(|name| !name.is_empty());
     if !rules::needs_leader(region, release, &deployed) {
         return Ok(deployed);
     }

@@ -12,6 +12,7 @@ use crate::setup::bundle::Bundle;
 use crate::setup::generate::{self, NodeChoice};
 use crate::setup::install::{self, rehearse};
 use crate::setup::machine::{self, Machine};
+use crate::setup::report::{self, Outcome, Warnings};
 use crate::setup::rotate;
 
 #[derive(Debug, Args)]
@@ -47,12 +48,14 @@ pub(crate) struct Generate {
     /// Write everything below this directory, with a copy of `keys`. For the dry runs of `pi`.
     #[arg(long, value_name = "DIR", hide = true, conflicts_with = "import")]
     preview: Option<PathBuf>,
+    #[command(flatten)]
+    output: Format,
 }
 
 impl Generate {
     /// Returns the command's output.
     pub(crate) fn run(&self) -> anyhow::Result<String> {
-        let options = generate::Options {
+        let options = |warnings| generate::Options {
             creates_keys: self.new,
             import: self.import.as_deref(),
             ca_key: self.ca_key.as_deref(),
@@ -61,8 +64,27 @@ impl Generate {
             backup: self.backup.as_deref(),
             is_repair: self.backup.is_some() || self.after_restore,
             preview: self.preview.as_deref(),
+            warnings,
         };
-        generate::run(&self.file, &options)
+        self.output.run(&self.file, |warnings| generate::run(&self.file, &options(warnings)))
+    }
+}
+
+/// For whom `generate` and `rotate` print.
+#[derive(Debug, Args)]
+struct Format {
+    /// Print one JSON document, for `pi cluster deploy` and `restore`.
+    #[arg(long, hide = true)]
+    json: bool,
+}
+
+impl Format {
+    fn run(
+        &self,
+        file: &Path,
+        work: impl FnOnce(Warnings) -> anyhow::Result<Outcome>,
+    ) -> anyhow::Result<String> {
+        if self.json { report::print_json(file, work).map(|()| String::new()) } else { report::as_text(work) }
     }
 }
 
@@ -88,19 +110,22 @@ pub(crate) struct Rotate {
     /// Do not ask the servers. Those that lack the previous step will fail.
     #[arg(long, conflicts_with = "wait")]
     force: bool,
+    #[command(flatten)]
+    output: Format,
 }
 
 impl Rotate {
     /// Returns the command's output.
     pub(crate) fn run(&self) -> anyhow::Result<String> {
-        let options = rotate::Options {
+        let options = |warnings| rotate::Options {
             kind: self.kind,
             step: self.step,
             region: self.region.as_ref(),
             ca_key: self.ca_key.as_deref(),
             wait: (!self.force).then_some(self.wait),
+            warnings,
         };
-        rotate::run(&self.file, &options)
+        self.output.run(&self.file, |warnings| rotate::run(&self.file, &options(warnings)))
     }
 }
 

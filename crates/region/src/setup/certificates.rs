@@ -8,12 +8,13 @@ use jiff::Timestamp;
 use pi_auth::pki::{self, Ca, Description, MONITOR_NAME, Subject, Validity};
 use pi_cluster_file::Cluster;
 use pi_cluster_file::layout::Pair;
-use pi_runtime::{errln, files};
+use pi_runtime::files;
 use pi_types::ClusterName;
 use pi_types::text::paste_hint;
 
 use super::disk;
 use super::keys::Keys;
+use super::report::Warnings;
 
 /// Ends each certificate in a PEM text.
 pub(super) const PEM_END: &str = "-----END CERTIFICATE-----";
@@ -32,6 +33,7 @@ pub(super) struct Certificates {
     renews_all: bool,
     /// The earliest expiry of the certificates that were not renewed because the CA key is missing.
     first_unrenewed: Option<SystemTime>,
+    warnings: Warnings,
 }
 
 /// The name in the certificate of Prometheus.
@@ -49,6 +51,7 @@ impl Certificates {
         keys: &Keys,
         ca_key: Option<&Path>,
         renews_all: bool,
+        warnings: &Warnings,
     ) -> Result<Self> {
         let Pair { certificate, key } = keys.ca();
         let key = ca_key.map_or(key, PathBuf::from);
@@ -78,6 +81,7 @@ impl Certificates {
             validity: Validity { not_after: wanted.not_after.min(ca_expiry), ..wanted },
             renews_all,
             first_unrenewed: None,
+            warnings: warnings.clone(),
         })
     }
 
@@ -122,7 +126,7 @@ impl Certificates {
     pub(super) fn ensure_scraper(&mut self, pair: &Pair) -> Result<Option<Pem>> {
         match self.ensure(pair, Subject::Scraper(SCRAPER), "Prometheus") {
             Err(error) if !self.ca_files.key.exists() => {
-                errln!("warning: {error:#}");
+                self.warnings.add(format!("{error:#}"));
                 Ok(None)
             }
             ensured => ensured.map(Some),
@@ -150,10 +154,10 @@ impl Certificates {
             && new.names.iter().any(|name| is_host(name))
             && let Some(lost) = lost_names(&old, &new)
         {
-            errln!(
-                "warning: the certificate of {holder} loses {lost}. If clients connect there, correct \
+            self.warnings.add(format!(
+                "the certificate of {holder} loses {lost}. If clients connect there, correct \
                  `gateway_names` in the cluster file, and repeat the command"
-            );
+            ));
         }
 
         disk::create_dir(files::parent_dir(&pair.key))?;

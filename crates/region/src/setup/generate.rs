@@ -31,6 +31,7 @@ use super::keys::Keys;
 use super::kubernetes::Release;
 use super::operator::IfUnchecked;
 use super::output::Output;
+use super::report::{Outcome, Warnings};
 use super::stages::{Rotated, unsaved_seal_keys};
 use super::{clients, disk, import, kubernetes, operator, restore, servers, shipped};
 
@@ -57,6 +58,7 @@ pub(crate) struct Options<'a> {
     pub is_repair: bool,
     /// The directory that gets all output instead of the cluster file's.
     pub preview: Option<&'a Path>,
+    pub warnings: Warnings,
 }
 
 impl Options<'_> {
@@ -101,8 +103,8 @@ impl NodeChoice {
     }
 }
 
-/// Generates everything for the cluster file at `file`. Returns the command's output.
-pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
+/// Generates everything for the cluster file at `file`.
+pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<Outcome> {
     let mut directory = Directory::open(file, options)?;
     if let Some(preview) = options.preview {
         directory.keys = directory.keys.copy_to(preview.join(KEYS))?;
@@ -114,7 +116,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     };
     text += &directory.generate(options)?;
     if text.is_empty() {
-        return Ok(format!("{NOTHING_CHANGED}.\n"));
+        return Ok(Outcome { changes: text, next: format!("{NOTHING_CHANGED}.\n") });
     }
 
     let keys = &directory.keys;
@@ -135,12 +137,12 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     }
 
     // A restore applies the Secrets only after the values.
-    if options.backup.is_some() && directory.cluster.is_in_kubernetes() {
-        return Ok(format!(
-            "{text}{NEXT} roll out or commit the values, with a new node in `hold`: {HELM_GUIDE}\n"
-        ));
-    }
-    Ok(text + &directory.next_step(""))
+    let next = if options.backup.is_some() && directory.cluster.is_in_kubernetes() {
+        format!("{NEXT} roll out or commit the values, with a new node in `hold`: {HELM_GUIDE}\n")
+    } else {
+        directory.next_step("")
+    };
+    Ok(Outcome { changes: text, next })
 }
 
 /// A checked cluster file, and the keys next to it.
@@ -189,9 +191,11 @@ impl<'a> Directory<'a> {
         if options.creates_keys {
             keys.create_cluster(&cluster.name)?;
         }
-        let certificates = Certificates::open(cluster, keys, options.ca_key, options.renews_all)?;
+        let certificates =
+            Certificates::open(cluster, keys, options.ca_key, options.renews_all, &options.warnings)?;
 
-        let mut output = Output { dir: options.preview.unwrap_or(self.dir()).to_owned(), changes };
+        let dir = options.preview.unwrap_or(self.dir()).to_owned();
+        let mut output = Output { dir, changes, warnings: options.warnings.clone() };
         self.review_operator(options, &certificates.trusted, &mut output)?;
 
         // Create seal keys first. If a run stops after recording a node, no later run creates them.
@@ -208,7 +212,7 @@ impl<'a> Directory<'a> {
             toml::to_string(&Rotated::Cas.in_keys(&keys.ca().certificate, &keys.next_ca().certificate)?)?;
         let mut generator =
             Generator { file, cluster, keys, contacts: edit.contacts(), certificates, ca_stages };
-        let bundles = generator.bundles()?;
+        let bundles = generator.bundles(&options.warnings)?;
         let mut certificates = generator.certificates;
         let scraper = certificates.ensure_scraper(&keys.scraper())?;
 
@@ -225,7 +229,7 @@ impl<'a> Directory<'a> {
         }
         clients::write_pi_config(&mut output, cluster, keys, &certificates.trusted)?;
         for warning in certificates.warnings().into_iter().chain(public::warnings(file, cluster)) {
-            errln!("warning: {warning}");
+            options.warnings.add(warning);
         }
         Ok(certificates.issued.iter().chain(&output.changes).map(|line| format!("{line}\n")).collect())
     }
@@ -252,7 +256,14 @@ impl<'a> Directory<'a> {
             // A backup records which operators are disabled, and no other region can know more.
             let restores_only_region = options.backup.is_some() && cluster.regions.len() == 1;
             let if_unchecked = if restores_only_region { IfUnchecked::Continue } else { IfUnchecked::Warn };
-            output.changes.extend(operator::review(file, cluster, keys, &empty, if_unchecked)?);
+            output.changes.extend(operator::review(
+                file,
+                cluster,
+                keys,
+                &empty,
+                if_unchecked,
+                &options.warnings,
+            )?);
         }
         Ok(())
     }
@@ -370,7 +381,7 @@ struct Generator<'a> {
 }
 
 impl Generator<'_> {
-    fn bundles(&mut self) -> Result<Vec<Bundle>> {
+    fn bundles(&mut self, warnings: &Warnings) -> Result<Vec<Bundle>> {
         let mut by_host = BTreeMap::<&Host, Vec<Server>>::new();
         for region in self.cluster.regions.values() {
             let mut unsaved = Vec::new();
@@ -380,12 +391,12 @@ impl Generator<'_> {
                 by_host.entry(&node.host).or_default().push(server);
             }
             for id in unsaved {
-                errln!(
-                    "warning: cannot read the seal key {id} from {}/retired-{id}.keys. Earlier backups may need \
+                warnings.add(format!(
+                    "cannot read the seal key {id} from {}/retired-{id}.keys. Earlier backups may need \
                      it. Before you install, restore the file, or save a node's key ({EMERGENCIES}). If you have \
                      destroyed the key on purpose, delete the file",
                     self.keys.region(&region.name).display()
-                );
+                ));
             }
         }
         for gateway in &self.cluster.gateways {

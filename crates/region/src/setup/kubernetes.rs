@@ -19,7 +19,6 @@ use pi_client::{Connection, KeyFile};
 use pi_cluster_file::layout::{KEYS, KeyPaths, ROLLOUT};
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Gateway, Host, Kubernetes, Region};
-use pi_runtime::errln;
 
 pub(super) use self::defaults::adapt;
 use self::secret::Secret;
@@ -87,7 +86,7 @@ impl<'a> Release<'a> {
         }
         let seal_keys = nodes.values().find_map(|node| node.files.get(SEAL_FILE));
         let seal = seal_keys.map(|keys| Secret::of_seal_keys(keys));
-        self.warn_if_jobs_are_locked_out(gateway);
+        self.warn_if_jobs_are_locked_out(gateway, output);
 
         let mut secrets = Vec::new();
         for (id, node) in &nodes {
@@ -127,18 +126,18 @@ impl<'a> Release<'a> {
     }
 
     /// The Jobs trust only the cluster's CA, and a gateway prefers the certificate for users.
-    fn warn_if_jobs_are_locked_out(&self, gateway: &Server) {
+    fn warn_if_jobs_are_locked_out(&self, gateway: &Server, output: &Output) {
         let pem = gateway.files.get("tls.user_certificate");
         let Some(certificate) = pem.and_then(|pem| Description::first(pem)) else { return };
 
         let host = self.kubernetes.gateway_host();
         let wildcard = format!("*.{}.svc", self.kubernetes.namespace());
         if certificate.names.contains(host.as_str()) || certificate.names.contains(&wildcard) {
-            errln!(
-                "warning: tls.user_certificate is valid for {host}, which the chart's Jobs dial. Unless the \
+            output.warnings.add(format!(
+                "tls.user_certificate is valid for {host}, which the chart's Jobs dial. Unless the \
                  cluster's CA signed it, no upgrade reaches a node. Get a certificate without that name \
                  (/usr/share/doc/pi-secrets/operating/kubernetes-keys.md)"
-            );
+            ));
         }
     }
 

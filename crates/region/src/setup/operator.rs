@@ -16,13 +16,13 @@ use pi_client::admin::{GetCallerRequest, ListCredentialsRequest};
 use pi_client::{Client, reason};
 use pi_cluster_file::Cluster;
 use pi_cluster_file::layout::CONFIG;
-use pi_runtime::errln;
 use pi_types::RegionName;
 use pi_types::terminal::shell_path;
 use toml::Value;
 
 use super::bundle::setting;
 use super::keys::Keys;
+use super::report::Warnings;
 use super::rotate::running;
 
 const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/api-credentials.md";
@@ -54,6 +54,7 @@ pub(super) fn review(
     keys: &Keys,
     empty: &[&RegionName],
     if_unchecked: IfUnchecked,
+    warnings: &Warnings,
 ) -> Result<Option<String>> {
     let section = keys.operator_section()?;
     let configured = setting(&section, "operator.access_key_id").and_then(Value::as_str).unwrap_or_default();
@@ -71,12 +72,12 @@ pub(super) fn review(
         if if_unchecked == IfUnchecked::Continue {
             return Ok(None);
         }
-        errln!(
-            "warning: cannot check whether the operator {configured} of {} is still enabled, because {cause}\n\
+        warnings.add(format!(
+            "cannot check whether the operator {configured} of {} is still enabled, because {cause}\n\
              A region without data accepts only that operator. If it was disabled, replace the configured \
              operator before you form a region ({GUIDE})",
             path.display()
-        );
+        ));
         Ok(None)
     };
 
@@ -112,7 +113,7 @@ pub(super) fn review(
     if let Some(new) = empty.iter().find(|name| !cluster.regions[**name].formed_record(file).exists()) {
         bail!("region {new} would trust {problem}");
     }
-    errln!("warning: if region {} is formed again without its data, it trusts {problem}", empty[0]);
+    warnings.add(format!("if region {} is formed again without its data, it trusts {problem}", empty[0]));
     Ok(None)
 }
 

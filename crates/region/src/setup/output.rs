@@ -6,11 +6,13 @@ use anyhow::Result;
 use pi_runtime::files;
 
 use super::disk::{self, Content};
+use super::report::Warnings;
 
 /// The directory of the cluster file, and what this run changed in it.
 pub(super) struct Output {
     pub dir: PathBuf,
     pub changes: Vec<String>,
+    pub warnings: Warnings,
 }
 
 impl Output {

@@ -21,6 +21,7 @@ use pi_types::terminal::shell_word;
 
 use super::generate::{self, Directory};
 use super::keys::Keys;
+use super::report::{Outcome, Warnings};
 use super::steps_back::StepsBack;
 
 /// The refusal of `abandon` outside of a rotation.
@@ -57,6 +58,7 @@ pub(crate) struct Options<'a> {
     pub ca_key: Option<&'a Path>,
     /// How long to wait for the servers. `None` does not ask them.
     pub wait: Option<Duration>,
+    pub warnings: Warnings,
 }
 
 /// One run of the command.
@@ -65,14 +67,18 @@ struct Rotation<'a> {
     options: &'a Options<'a>,
 }
 
-/// Takes one step. Returns the command's output.
-pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
+/// Takes one step.
+pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<Outcome> {
     ensure!(
         options.kind == Kind::SealKey || options.region.is_none(),
         "all regions share one CA. Repeat the command without `--region`"
     );
-    let generating =
-        generate::Options { ca_key: options.ca_key, is_repair: true, ..generate::Options::default() };
+    let generating = generate::Options {
+        ca_key: options.ca_key,
+        is_repair: true,
+        warnings: options.warnings.clone(),
+        ..generate::Options::default()
+    };
     let rotation = Rotation { directory: Directory::open(file, &generating)?, options };
 
     // Each Helm release gets the last step by itself, so a repeated step shows that all have it.
@@ -89,25 +95,23 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     }
     let generated = rotation.directory.generate(&generating)?;
     if is_final_check && let Some(limit) = options.wait {
-        return Ok(generated + &ca::check_retired(&rotation, limit)?);
+        return Ok(Outcome { changes: generated, next: ca::check_retired(&rotation, limit)? });
     }
 
-    let text = generated + &advice + &rotation.how_to_install();
-    let next = match reached {
-        Step::Add => Step::Activate,
-        Step::Activate => Step::Retire,
+    let before = |next| {
+        let command = rotation.command(next);
+        format!("Then: {command}. It is safe once every server has loaded this step, and checks that.\n")
+    };
+    let then = match reached {
+        Step::Add => before(Step::Activate),
+        Step::Activate => before(Step::Retire),
         Step::Retire if needs_final_check => {
             let repeat = rotation.command(Step::Retire);
-            return Ok(format!(
-                "{text}Then repeat {repeat}, which fails while a server trusts the old CA.\n"
-            ));
+            format!("Then repeat {repeat}, which fails while a server trusts the old CA.\n")
         }
-        Step::Retire | Step::Abandon => return Ok(text),
+        Step::Retire | Step::Abandon => String::new(),
     };
-    Ok(format!(
-        "{text}Then: {}. It is safe once every server has loaded this step, and checks that.\n",
-        rotation.command(next)
-    ))
+    Ok(Outcome { changes: generated + &advice, next: rotation.how_to_install() + &then })
 }
 
 /// What the `stages` of a server become by the steps back that `abandon` has recorded beside

@@ -3,26 +3,29 @@
 //!
 //! **Invariant:** no check blocks a repair. One that needs the region's answer passes without it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeMap;
 
 use pi_cluster_file::Host;
-use pi_types::terminal::shell_word;
 use serde_json::Value;
 
 use super::GUIDES;
-use super::helm::{DESCRIPTION, Lookup, Overrides, Revision};
+use super::chart::Overrides;
+use super::helm::{self, DESCRIPTION, Helm, Lookup, Revision};
 use super::keys::{self, Direction};
 use super::objects::{CLAIM, HOOK, JOB, Objects, POD, STATEFUL_SET};
-use super::release::{RELEASE_ANNOTATION, Release};
-use crate::cluster::generator::of_originals;
-use crate::cluster::rollout::rules::{self, Deployed};
-use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES, annotation, items, label, pod_spec, text};
+use super::release::{Applier, RELEASE_ANNOTATION, Release};
+use crate::cluster::file::certificates::Verdict;
+use crate::cluster::preview::Preview;
+use crate::cluster::rollout::rules::{self, Deployed, Listed, Values};
+use crate::cluster::workload::{annotation, items, label, pod_spec, text};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 /// The label that Flux gives to the objects of its releases.
 const FLUX_LABEL: &str = "helm.toolkit.fluxcd.io/name";
+/// The annotation with which Argo CD marks its objects, and the label that it can use instead.
+const ARGO_ANNOTATION: &str = "argocd.argoproj.io/tracking-id";
+const ARGO_LABEL: &str = "argocd.argoproj.io/instance";
 const POLICY: &str = "ValidatingAdmissionPolicy";
 
 /// What to do about a directory `keys` that is at an earlier stage than the namespace.
@@ -37,8 +40,8 @@ pub(super) enum EarlierKeys {
 
 /// The change that is checked.
 pub(super) struct Request<'a> {
-    /// The directory of the preview, which has the generated files.
-    pub dir: &'a Path,
+    /// Has the generated files.
+    pub preview: &'a Preview,
     pub overrides: Overrides,
     pub earlier_keys: EarlierKeys,
     pub takes_over: bool,
@@ -48,12 +51,18 @@ pub(super) struct Request<'a> {
 pub(super) struct Checked {
     /// The objects that the release will have.
     pub rendered: Objects,
-    /// The objects of Helm's last deployed revision. Empty with GitOps.
-    pub previous: Objects,
-    /// The values that Helm will get. Null with GitOps.
-    pub values: Value,
+    /// `None` with GitOps.
+    pub by_helm: Option<HelmChange>,
     /// Whether the StatefulSets must forget their seal keys, for a step back.
     pub forgets_seal_keys: bool,
+}
+
+/// What Helm reports about a change.
+pub(super) struct HelmChange {
+    /// The objects of the last deployed revision. Empty in an installation.
+    pub previous: Objects,
+    /// The values that Helm will get.
+    pub values: Value,
 }
 
 impl Release<'_> {
@@ -63,18 +72,15 @@ impl Release<'_> {
         let forgets_seal_keys = self.check_seal_keys(request).await?;
         self.check_certificate(cx)?;
 
-        let (rendered, previous) = if self.is_gitops {
-            let rendered = self.helm.template(request.dir, &request.overrides).await;
-            (rendered.map_err(|failure| self.does_not_render(&failure))?, Revision::default())
-        } else {
-            self.check_helm(request, if forgets_seal_keys { Lookup::Off } else { Lookup::On }).await?
+        let (rendered, by_helm) = match &self.applier {
+            Applier::Helm(helm) => {
+                let lookup = if forgets_seal_keys { Lookup::Off } else { Lookup::On };
+                let (rendered, change) = self.check_helm(helm, request, lookup).await?;
+                (rendered, Some(change))
+            }
+            Applier::GitOps => (self.render(request.preview, &request.overrides, Lookup::Off).await?, None),
         };
-        let checked = Checked {
-            rendered: rendered.objects,
-            values: rendered.values,
-            previous: previous.objects,
-            forgets_seal_keys,
-        };
+        let checked = Checked { rendered, by_helm, forgets_seal_keys };
 
         if has_earlier_ca
             && request.earlier_keys == EarlierKeys::Restore
@@ -93,12 +99,14 @@ impl Release<'_> {
 
         self.create_namespace(&["--dry-run=server"]).await?;
         if self.has_namespace {
-            let secrets = keys::secrets_file(self.region, request.dir);
+            let secrets = keys::secrets_file(self.region, request.preview.dir());
             self.kubectl.apply(&secrets, &["--dry-run=server"]).await.map_err(|failure| {
                 let policy =
                     if has_earlier_ca { format!("\n{}", self.how_to_delete_policy()) } else { String::new() };
                 let refused = self.failed("apply the Secrets", &failure);
-                Failure::local(of_originals(&format!("{refused}\nNothing was changed{policy}")))
+                Failure::local(
+                    request.preview.of_originals(&format!("{refused}\nNothing was changed{policy}")),
+                )
             })?;
         }
         Ok(checked)
@@ -106,7 +114,7 @@ impl Release<'_> {
 
     /// Returns whether the change takes the CAs to an earlier stage.
     async fn check_cas(&self, request: &Request<'_>, cx: &Context) -> Result<bool> {
-        match keys::ca_direction(self.file, self.region, &self.kubectl, request.dir).await? {
+        match keys::ca_direction(self.file, self.region, &self.kubectl, request.preview.dir()).await? {
             Direction::Back(undone) | Direction::Outdated(undone)
                 if request.earlier_keys == EarlierKeys::Restore =>
             {
@@ -127,7 +135,8 @@ impl Release<'_> {
         let mut sets = self.objects.of_nodes(STATEFUL_SET);
         sets.retain(|id, _| !is_held || self.region.nodes.contains_key(id));
 
-        let direction = keys::seal_direction(self.file, self.region, sets.into_values(), request.dir).await?;
+        let direction =
+            keys::seal_direction(self.file, self.region, sets.into_values(), request.preview.dir()).await?;
         self.check_direction(direction, request)
     }
 
@@ -140,10 +149,9 @@ impl Release<'_> {
                 "{} {undone}, because the rotation was abandoned. Nothing was changed. To take this step back: {}{}",
                 keys.display(),
                 self.deploy(" --step-back"),
-                if self.is_gitops {
-                    ". First pause the GitOps tool, until you have pushed the commit"
-                } else {
-                    ""
+                match self.applier {
+                    Applier::Helm(_) => "",
+                    Applier::GitOps => ". First pause the GitOps tool, until you have pushed the commit",
                 }
             ))),
             Direction::Outdated(undone) => Err(Failure::local(format!(
@@ -156,7 +164,7 @@ impl Release<'_> {
     }
 
     fn how_to_delete_policy(&self) -> String {
-        let name = format!("pi-ca.{}.{}", self.kubectl.namespace, self.helm.name);
+        let name = format!("pi-ca.{}.{}", self.kubectl.namespace, self.chart.name);
         let delete = format!("delete validatingadmissionpolicybinding,validatingadmissionpolicy {name}");
         format!(
             "To delete the policy of `protectCa`: {}. Then repeat the command",
@@ -178,13 +186,13 @@ impl Release<'_> {
         let Some(cas) = cas.filter(|_| !chain.is_empty()) else { return Ok(()) };
 
         let names = [&gateway.host].into_iter().chain(&file.cluster.gateway_names).map(Host::as_str);
-        match cas.check(&chain, &Vec::from_iter(names)) {
-            Ok(()) => Ok(()),
-            Err(cause) if cas.has_external_ca() => Err(Failure::local(format!(
+        match Verdict::of(&cas, &chain, &Vec::from_iter(names)) {
+            Verdict::Trusted => Ok(()),
+            Verdict::Refused(cause) => Err(Failure::local(format!(
                 "clients would refuse {path}: {cause}\nNothing was changed. Correct the certificate, or put back the \
                  one that the gateways use, with its key. Then repeat the command"
             ))),
-            Err(_) => {
+            Verdict::Unverifiable => {
                 cx.warn(&format!(
                     "cannot check whether clients accept {path}, because the configuration of `pi` has only the \
                      cluster's own CA ({GUIDES}/keys-and-certificates.md)"
@@ -194,48 +202,79 @@ impl Release<'_> {
         }
     }
 
+    /// The objects that the release would have with these values.
+    pub(super) async fn render(
+        &self,
+        preview: &Preview,
+        overrides: &Overrides,
+        lookup: Lookup,
+    ) -> Result<Objects> {
+        let (chart, dir) = (&self.chart, preview.dir());
+        let rendered = match &self.applier {
+            Applier::Helm(helm) => helm.try_upgrade(chart, dir, overrides, lookup).await.map(|it| it.objects),
+            Applier::GitOps => chart.template(dir, overrides).await,
+        };
+        rendered.map_err(|failure| self.does_not_render(&failure, preview))
+    }
+
     /// Checks that Helm manages the release, and that the upgrade loses none of its values. Returns
-    /// the revision that Helm would create, and the last one that it has deployed.
-    async fn check_helm(&self, request: &Request<'_>, lookup: Lookup) -> Result<(Revision, Revision)> {
-        let is_foreign =
-            |set: &Value| label(set, FLUX_LABEL).is_some() || annotation(set, RELEASE_ANNOTATION).is_none();
-        if self.objects.of_nodes(STATEFUL_SET).into_values().any(is_foreign) {
+    /// the objects that Helm would apply.
+    async fn check_helm(
+        &self,
+        helm: &Helm,
+        request: &Request<'_>,
+        lookup: Lookup,
+    ) -> Result<(Objects, HelmChange)> {
+        self.check_no_tool_applies()?;
+        let unreadable = |failure| self.failed("read the Helm release", &failure);
+        let history = helm::history(&self.chart).await.map_err(unreadable)?;
+        self.check_none_is_pending(&history)?;
+        if history.is_empty() && !self.objects.nodes().is_empty() && !request.takes_over {
             return Err(Failure::local(format!(
-                "a GitOps tool or kubectl has applied the chart in {}, so Helm must not change it. Nothing was \
-                 changed. Add `kubernetes.gitops = true` below [regions.{}] in {}",
-                self.kubectl,
-                self.region.name,
-                self.file.path.display()
+                "Helm has installed the nodes in {}, but finds no record of that release, so it would drop the \
+                 release's values and skip the chart's hook. Nothing was changed. Set HELM_DRIVER as in the \
+                 installation. If the records were deleted, add --take-over",
+                self.kubectl
             )));
         }
 
-        let unreadable = |failure| self.failed("read the Helm release", &failure);
-        let history = self.helm.history().await.map_err(unreadable)?;
-        self.check_none_is_pending(&history)?;
-
-        let rendered = self.helm.try_upgrade(request.dir, &request.overrides, lookup).await;
-        let rendered = rendered.map_err(|failure| self.does_not_render(&failure))?;
+        let rendered = helm.try_upgrade(&self.chart, request.preview.dir(), &request.overrides, lookup).await;
+        let rendered = rendered.map_err(|failure| self.does_not_render(&failure, request.preview))?;
         let Some(deployed) = history.iter().rfind(|entry| entry["status"] == "deployed") else {
-            return Ok((rendered, Revision::default()));
+            return Ok((
+                rendered.objects,
+                HelmChange { previous: Objects::default(), values: rendered.values },
+            ));
         };
 
-        let previous = self.helm.revision(deployed).await.map_err(unreadable)?;
+        let previous = Revision::read(&self.chart, deployed).await.map_err(unreadable)?;
         let lost = lost_values(&previous.values, &rendered.values, "");
         if deployed["description"] != DESCRIPTION && !lost.is_empty() && !request.takes_over {
             return Err(Failure::local(format!(
                 "the Helm release in {} has values that your files lack: {}. Nothing was changed. Add those that \
-                 you need to {}. To see them: `helm get values {} --revision {} --kube-context {} -n {}`. To drop \
-                 them, add --take-over",
+                 you need to {}. To see them: {}. To drop them, add --take-over",
                 self.kubectl,
                 lost.join(", "),
-                self.helm.values_files(),
-                self.helm.name,
-                deployed["revision"],
-                shell_word(&self.kubectl.context),
-                self.kubectl.namespace
+                self.chart.values_files(),
+                self.chart.advice("get values", &format!("--revision {}", deployed["revision"]))
             )));
         }
-        Ok((rendered, previous))
+        Ok((rendered.objects, HelmChange { previous: previous.objects, values: rendered.values }))
+    }
+
+    /// Refuses a release that a GitOps tool applies, which would undo Helm's changes. Helm's
+    /// annotation alone proves nothing: Flux sets it too, and it stays when Argo CD adopts a release.
+    fn check_no_tool_applies(&self) -> Result {
+        let mut workloads = self.objects.of_nodes(STATEFUL_SET).into_values().chain(self.objects.gateways());
+        let Some(tool) = workloads.find_map(other_applier) else { return Ok(()) };
+        Err(Failure::local(format!(
+            "{tool} has applied the chart in {}, so Helm must not change it. Nothing was changed. Add \
+             `kubernetes.gitops = true` below [regions.{}] in {}, or get the latest version of that file. To \
+             return to Helm: {GUIDES}/kubernetes-gitops.md#return-to-helm",
+            self.kubectl,
+            self.region.name,
+            self.file.path.display()
+        )))
     }
 
     /// The repair is left to the operator, because a colleague's running upgrade looks the same.
@@ -250,13 +289,13 @@ impl Release<'_> {
              killed. Nothing was changed. If none is running, also on a colleague's machine, delete that \
              revision's record, and repeat the command: {}",
             self.kubectl,
-            self.kubectl.advice(&format!("delete secret sh.helm.release.v1.{}.v{revision}", self.helm.name))
+            self.kubectl.advice(&format!("delete secret sh.helm.release.v1.{}.v{revision}", self.chart.name))
         )))
     }
 
-    fn does_not_render(&self, failure: &Failure) -> Failure {
-        let (name, files) = (&self.region.name, self.helm.values_files());
-        let cause = of_originals(&failure.to_string());
+    fn does_not_render(&self, failure: &Failure, preview: &Preview) -> Failure {
+        let (name, files) = (&self.region.name, self.chart.values_files());
+        let cause = preview.of_originals(&failure.to_string());
         Failure::local(format!(
             "cannot render the chart for region {name} with {files}: {cause}\nNothing was changed"
         ))
@@ -268,24 +307,18 @@ impl Release<'_> {
         let hooks = checked.rendered.of_app(JOB, HOOK);
         let variables = hooks.iter().flat_map(|job| items(&pod_spec(job)["containers"][0]["env"]));
         let variables = BTreeMap::from_iter(variables.map(|it| (text(&it["name"]), text(&it["value"]))));
-        let release =
-            rules::Release::from_variables(|name| variables.get(name).map(|value| (*value).to_owned()));
+        let values = Values::from_variables(|name| variables.get(name).map(|value| (*value).to_owned()));
+        let values = values.map_err(Failure::local)?;
 
-        let owned = |kind| self.objects.of_nodes(kind).into_iter().map(|(id, it)| (id, it.clone())).collect();
-        let mut deployed = Deployed {
-            stateful_sets: owned(STATEFUL_SET),
-            pods: owned(POD),
-            claims: BTreeSet::from_iter(self.objects.of_nodes(CLAIM).into_keys()),
-            // The CAs have already shown that the namespace is this cluster's.
-            cluster_name: None,
-            leader: self.leader.clone(),
-        };
+        let listed =
+            |kind| self.objects.of_nodes(kind).into_iter().map(|(id, it)| (id, it.clone())).collect();
+        let listed = Listed { stateful_sets: listed(STATEFUL_SET), pods: listed(POD), claims: listed(CLAIM) };
+        // The CAs have already shown that the namespace is this cluster's, so its name is left out.
+        let mut deployed = Deployed { leader: self.leader.clone(), ..Deployed::new(&listed) };
 
         if checked.forgets_seal_keys {
-            let annotations =
-                deployed.stateful_sets.values_mut().map(|set| &mut set["metadata"]["annotations"]);
-            for annotations in annotations.filter_map(Value::as_object_mut) {
-                annotations.retain(|name, _| name != SEAL_SECRET && name != SEAL_STAGES);
+            for set in deployed.stateful_sets.values_mut() {
+                (set.seal_secret, set.seal_stages) = (None, None);
             }
         }
         // The region may serve without a route from here. Only the hook can then ask whether a node
@@ -295,8 +328,19 @@ impl Release<'_> {
             deployed.stateful_sets.retain(|id, _| stays(id));
         }
 
-        let verdict = rules::judge(self.file, self.region, &release, &deployed, jiff::Timestamp::now());
+        let verdict = rules::judge(self.file, self.region, &values, &deployed, jiff::Timestamp::now());
         verdict.map(drop).map_err(|refusal| Failure::local(format!("in {}, {refusal}", self.kubectl)))
+    }
+}
+
+/// Who has applied a workload of the chart, unless `helm upgrade` has.
+fn other_applier(workload: &Value) -> Option<&'static str> {
+    if annotation(workload, ARGO_ANNOTATION).or(label(workload, ARGO_LABEL)).is_some() {
+        Some("Argo CD")
+    } else if label(workload, FLUX_LABEL).is_some() {
+        Some("Flux")
+    } else {
+        annotation(workload, RELEASE_ANNOTATION).is_none().then_some("a GitOps tool or kubectl")
     }
 }
 

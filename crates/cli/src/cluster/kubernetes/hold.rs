@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::GUIDES;
-use super::helm::Overrides;
+use super::chart::Overrides;
 use super::objects::{Objects, POD, STATEFUL_SET};
 use super::progress::Look;
-use super::release::Release;
+use super::release::{Applier, Release};
 use crate::cluster::wait::RetryDeadline;
 use crate::cluster::workload::{
     SEAL_SECRET, annotation, is_held, is_observed, is_outdated, is_ready, is_terminating, name_of, pod_name,
@@ -40,7 +40,7 @@ impl Release<'_> {
                 "the values of region {} set `hold`, with which no Job changes the nodes. Nothing was changed. \
                  Remove that line from {}. For a recovery, pass --hold ID instead",
                 self.region.name,
-                self.helm.values_files()
+                self.chart.values_files()
             )));
         }
 
@@ -73,11 +73,14 @@ impl Release<'_> {
     /// Holds these nodes, and stops those that are not in the cluster file's `nodes`. Returns when
     /// the held pods are ready, and the others are gone. `rendered` has the held release's objects.
     pub(super) async fn hold(&self, ids: &BTreeSet<u64>, rendered: &Objects, cx: &Context) -> Result {
-        if self.is_gitops {
-            let edit = format!("write the line `hold: {:?}` into", Vec::from_iter(ids));
-            self.wait_for_commit(&edit, rendered, cx).await?;
-        } else {
-            self.upgrade(&Overrides { hold: Some(ids.clone()), gateway_image: None }, cx).await?;
+        match &self.applier {
+            Applier::Helm(helm) => {
+                self.upgrade(helm, &Overrides { hold: Some(ids.clone()), gateway_image: None }, cx).await?;
+            }
+            Applier::GitOps => {
+                let edit = format!("write the line `hold: {:?}` into", Vec::from_iter(ids));
+                self.wait_for_commit(&edit, rendered, cx).await?;
+            }
         }
         // Only now has the hook passed. Earlier, other keys could have harmed a region that it
         // keeps.
@@ -101,9 +104,9 @@ impl Release<'_> {
     pub(super) async fn wait_for_commit(&self, edit: &str, rendered: &Objects, cx: &Context) -> Result {
         let request = format!(
             "{edit} {}. Commit and push that with {} and {}",
-            self.helm.values_files(),
+            self.chart.values_files(),
             self.file.path.display(),
-            self.helm.generated_values(&self.file.beside("")).display()
+            self.chart.generated_values(&self.file.beside("")).display()
         );
 
         let mut notes = RetryDeadline::new(self.file.wait);

@@ -148,8 +148,9 @@ async fn direction(
     let Some(undone) = present.undone_by(wanted, noun) else { return Ok(Direction::Forward) };
 
     let present = serde_json::to_string(present).expect("stages are strings");
-    let words = ["describe", "steps-back", word, region.name.as_str(), &present, "--"].map(AsRef::as_ref);
-    let printed = pi_region::run(&[&words[..], &[file.path.as_os_str()]].concat()).await?;
+    let mut describe = pi_region::command();
+    describe.args(["describe", "steps-back", word, region.name.as_str(), &present, "--"]).arg(file.path);
+    let printed = pi_region::run(&mut describe).await?;
     let after_steps_back: Stages = pi_region::description(&printed)?;
 
     let is_abandoned = after_steps_back.undone_by(wanted, noun).is_none();

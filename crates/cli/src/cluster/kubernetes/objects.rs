@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pi_cluster_file::Kubernetes;
 use serde_json::Value;
+use serde_saphyr::NonFiniteFloatPolicy;
 
 use crate::cluster::workload::{
     image, is_held, is_observed, is_ready, is_terminating, items, label, name_of, pod_spec, serves, text,
@@ -53,9 +54,9 @@ impl Objects {
     /// Reads YAML documents. `source` names them in the error, which leaves out their text, because
     /// they may be Secrets.
     pub(super) fn parse(yaml: &str, source: &str) -> Result<Self> {
-        let documents = yaml.split("\n---\n").map(serde_saphyr::from_str::<Value>);
-        let documents: Vec<_> = documents
-            .collect::<Result<_, _>>()
+        // Helm leaves a commit id such as 12e4567 unquoted, which would be too large a number.
+        let options = serde_saphyr::options! { non_finite_float_policy: NonFiniteFloatPolicy::AsString };
+        let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(yaml, options)
             .map_err(|_| Failure::local(format!("{source} is not valid YAML")))?;
         Ok(Self(documents.into_iter().filter(Value::is_object).collect()))
     }

@@ -1,23 +1,21 @@
-//! One region's Helm release: finds what its namespace has, and takes the steps that change it.
-
-use std::path::Path;
-use std::time::Duration;
+//! One region's Helm release: finds what its namespace has, and applies its Secrets.
 
 use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::plan::Observed;
 use pi_cluster_file::{Gateway, Kubernetes, Region};
-use serde_json::Value;
 
-use super::helm::{Helm, Overrides};
+use super::chart::Chart;
+use super::helm::Helm;
 use super::keys;
 use super::kubectl::Kubectl;
-use super::objects::{Action, HOOK, JOB, Objects, POD, ROLLOUT, STATEFUL_SET, trouble};
+use super::objects::{Action, Objects, POD, STATEFUL_SET};
+use super::place::cannot_read;
 use crate::cluster::file::ClusterFile;
 use crate::cluster::file::region::FileRegion;
-use crate::cluster::generator::Preview;
 use crate::cluster::options::KubernetesArgs;
-use crate::cluster::wait::{RetryDeadline, cause_of};
-use crate::cluster::workload::{annotation, name_of};
+use crate::cluster::preview::Preview;
+use crate::cluster::wait::cause_of;
+use crate::cluster::workload::annotation;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::labelled;
@@ -26,17 +24,22 @@ use crate::output::labelled;
 const RELEASE: &str = "pi";
 /// The annotation in which Helm names the release that owns an object.
 pub(super) const RELEASE_ANNOTATION: &str = "meta.helm.sh/release-name";
-/// How often the hook's pod is looked at. A hook that starts normally has ended by then.
-const HOOK_POLL: Duration = Duration::from_secs(10);
+
+/// Who applies the chart.
+pub(super) enum Applier {
+    /// The command, with `helm upgrade`.
+    Helm(Helm),
+    /// A tool such as Argo CD or Flux, once the operator has pushed a commit.
+    GitOps,
+}
 
 /// A region in Kubernetes, as it was when the command began.
 pub(super) struct Release<'a> {
     pub file: &'a ClusterFile<'a>,
     pub region: &'a Region,
     pub kubectl: Kubectl,
-    pub helm: Helm,
-    /// Whether a tool applies the chart, so that the command runs no `helm upgrade`.
-    pub is_gitops: bool,
+    pub chart: Chart,
+    pub applier: Applier,
     pub has_namespace: bool,
     pub objects: Objects,
     /// The members as the leader reports them, or why it does not answer.
@@ -50,16 +53,12 @@ impl<'a> Release<'a> {
     pub(super) async fn open(
         file: &'a ClusterFile<'a>,
         region: &'a Region,
+        kubectl: Kubectl,
         args: &KubernetesArgs,
         preview: &Preview,
         cx: &Context,
     ) -> Result<Self> {
         let kubernetes = region.kubernetes.as_ref().expect("all regions are in Kubernetes");
-        let context = choose_context(file, (region, kubernetes), args)?;
-        let kubectl = Kubectl::new(context, kubernetes).await.map_err(|failure| {
-            Failure::local(format!("cannot find the Kubernetes cluster of region {}: {failure}", region.name))
-        })?;
-
         let unreadable = |failure| cannot_read(file, region, &kubectl, &failure);
         let has_namespace =
             !kubectl.get(&["namespace", &kubectl.namespace]).await.map_err(unreadable)?.is_empty();
@@ -70,7 +69,14 @@ impl<'a> Release<'a> {
             keys::check_same_installation(file, region, &kubectl, &objects, &cas)?;
         }
 
-        let helm = Helm::new(file, (region, kubernetes), &kubectl, release_name(&objects), args)?;
+        let chart = Chart::find(
+            file,
+            (region, kubernetes),
+            &kubectl,
+            release_name(&objects),
+            args.chart.as_deref(),
+            cx,
+        )?;
 
         // A restore must work with an outdated `keys`, which looks like another cluster's to the
         // nodes.
@@ -85,9 +91,10 @@ impl<'a> Release<'a> {
             objects = kubectl.objects().await.map_err(unreadable)?;
         }
 
-        let is_gitops = kubernetes.gitops;
+        let applier =
+            if kubernetes.gitops { Applier::GitOps } else { Applier::Helm(Helm::new(&args.helm_args)) };
         let this =
-            Self { file, region, kubectl, helm, is_gitops, has_namespace, objects, leader, has_unknown_ca };
+            Self { file, region, kubectl, chart, applier, has_namespace, objects, leader, has_unknown_ca };
         this.check_runs_here()?;
         Ok(this)
     }
@@ -159,55 +166,6 @@ impl<'a> Release<'a> {
         Ok(changes.iter().any(|change| change.action == Action::Changed))
     }
 
-    /// Runs `helm upgrade`. Returns the name of the new rollout Job, unless a node is held.
-    pub(super) async fn upgrade(&self, overrides: &Overrides, cx: &Context) -> Result<Option<String>> {
-        let earlier =
-            self.kubectl.objects().await.map_err(|failure| self.failed("list the pods", &failure))?;
-        cx.changes.record_setup();
-        let dir: &Path = &self.file.beside("");
-        let upgraded = tokio::select! {
-            upgraded = self.helm.upgrade(dir, overrides, cx) => upgraded,
-            () = self.watch_hook(&earlier, cx) => unreachable!("it never ends"),
-        };
-
-        match upgraded {
-            Ok(revision) => {
-                let jobs = revision.objects.of_app(JOB, ROLLOUT);
-                Ok(jobs.first().map(|job| name_of(job).to_owned()))
-            }
-            Err(failure) => Err(match self.refusal_of_hook(&earlier).await {
-                Some(log) => Failure::local(format!("the chart's hook has refused the change:\n{log}")),
-                None => self.failed("upgrade the Helm release", &failure),
-            }),
-        }
-    }
-
-    /// Shows why the hook's pod does not run. Helm would wait for it without a message.
-    async fn watch_hook(&self, earlier: &Objects, cx: &Context) {
-        let mut notes = RetryDeadline::new(Duration::MAX);
-        loop {
-            tokio::time::sleep(HOOK_POLL).await;
-            let pod = self.hook_pod(earlier).await;
-            let Some(pod) = pod.filter(|pod| pod["status"]["phase"] == "Pending") else { continue };
-            if let Some(cause) = trouble(&pod) {
-                notes.note(format!("waiting: the hook's pod {} {cause}", name_of(&pod)), cx);
-            }
-        }
-    }
-
-    /// The log of this upgrade's hook, if that has failed.
-    async fn refusal_of_hook(&self, earlier: &Objects) -> Option<String> {
-        let pod = self.hook_pod(earlier).await.filter(|pod| pod["status"]["phase"] == "Failed")?;
-        let log = self.kubectl.run(&["logs", name_of(&pod), "-c", "rollout"]).await.ok()?;
-        Some(log.trim().to_owned()).filter(|log| !log.is_empty())
-    }
-
-    /// The hook's pod, unless it is among the `earlier` objects.
-    async fn hook_pod(&self, earlier: &Objects) -> Option<Value> {
-        let pods = self.kubectl.get(&["pods", "--selector", &format!("app={HOOK}")]).await.ok()?;
-        pods.into_iter().find(|pod| earlier.named(POD, name_of(pod)).is_none())
-    }
-
     /// The entry of the cluster file's `gateways` that this release runs.
     pub(super) fn gateway(&self) -> &'a Gateway {
         let gateway = self.file.cluster.gateways.iter().find(|gateway| gateway.runs_in(self.region));
@@ -243,50 +201,13 @@ fn release_name(objects: &Objects) -> String {
     owned.find_map(|object| annotation(object, RELEASE_ANNOTATION)).unwrap_or(RELEASE).to_owned()
 }
 
-/// The context of `--kube-context` or of the cluster file. `None` for kubectl's current one.
-fn choose_context<'c>(
-    file: &ClusterFile<'_>,
-    (region, kubernetes): (&Region, &'c Kubernetes),
-    args: &'c KubernetesArgs,
-) -> Result<Option<&'c str>> {
-    if args.kube_context.is_some() && file.has_several_regions {
-        return Err(Failure::usage("--kube-context is for one region. Specify that region with -r REGION"));
-    }
-
-    let context = args.kube_context.as_deref().or(kubernetes.context.as_deref());
-    if context.is_none() && kubernetes.domain.is_some() {
-        return Err(Failure::local(format!(
-            "region {name} has a `kubernetes.domain`, so it may run in another Kubernetes cluster than kubectl's \
-             current one. Add `kubernetes.context = \"NAME\"` below [regions.{name}] in {}. To list the names: \
-             `kubectl config get-contexts`",
-            file.path.display(),
-            name = region.name
-        )));
-    }
-    Ok(context)
-}
-
-fn cannot_read(file: &ClusterFile<'_>, region: &Region, kubectl: &Kubectl, failure: &Failure) -> Failure {
-    // kubectl prints each of its attempts before the cause.
-    let cause = failure.to_string();
-    let cause = cause.lines().last().unwrap_or_default();
-    let others = if file.has_several_regions { ". To change only another region, add -r REGION" } else { "" };
-    Failure::local(format!(
-        "cannot read region {} in {kubectl}: {cause}\nNothing was changed. The command needs the permissions of \
-         that namespace's administrator. To try them: {}{others}",
-        region.name,
-        kubectl.advice("get pods,secrets")
-    ))
-}
-
-/// The context with which `pi` asks the regions. A new clone of the cluster file's directory has a
-/// configuration of `pi` only in the preview, and a new cluster has none.
+/// The context with which `pi` asks the regions. `None` for a new cluster, whose keys exist only in
+/// the preview.
 pub(super) fn operator_context(file: &ClusterFile<'_>, preview: &Preview, cx: &Context) -> Option<Context> {
-    let (cx, previewed) = (file.operator_context(cx), preview.dir.join(CONFIG));
-    if ClusterFile::is_configured(&cx) {
-        return Some(cx);
-    }
-    (previewed.exists() && file.keys().ca().certificate.exists()).then(|| cx.with_config(previewed))
+    let has_keys = file.keys().ca().certificate.exists();
+    preview
+        .operator_context(file, cx)
+        .filter(|_| has_keys || ClusterFile::is_configured(&file.operator_context(cx)))
 }
 
 /// Asks the region for its members.
@@ -299,11 +220,5 @@ async fn ask_leader(
     let Some(cx) = operator_context(file, preview, cx) else {
         return Ok(Err(format!("{} does not exist", file.beside(CONFIG).display())));
     };
-
-    // A region that is formed may be electing a leader. `ask_briefly` ends this wait.
-    let patience = if file.is_formed(region) { file.wait } else { Duration::ZERO };
-    let observe =
-        async |target: &FileRegion<'_>| target.observe(&mut RetryDeadline::new(patience), &cx).await;
-    let answer = FileRegion::ask_briefly(file, region, &cx, observe).await?;
-    Ok(answer.map_err(|failure| cause_of(&failure)))
+    Ok(FileRegion::members(file, region, &cx).await?.map_err(|failure| cause_of(&failure)))
 }

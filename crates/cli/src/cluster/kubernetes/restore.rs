@@ -25,20 +25,22 @@ use pi_cluster_file::Kubernetes;
 use pi_cluster_file::restore::{self, Answer, Backup, Edit, Evidence, InstalledNode, Stage};
 use pi_types::terminal::shell_path;
 
+use super::chart::Overrides;
 use super::checks::{Checked, EarlierKeys, Request};
-use super::helm::Overrides;
 use super::kubectl::NODE_CONFIG;
 use super::objects::{CLAIM, Objects, POD};
 use super::progress::Look;
-use super::release::Release;
-use super::{GUIDES, program};
+use super::release::{Applier, Release};
+use super::{GUIDES, interrupt, place};
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::file::{ClusterFile, record};
-use crate::cluster::generator::{self, Generator, Preview};
+use crate::cluster::generator::{self, Generator};
 use crate::cluster::options::RestoreArgs;
+use crate::cluster::preview::Preview;
 use crate::cluster::restore::advice::{Advice, Knowledge};
+use crate::cluster::restore::consequences::Consequences;
 use crate::cluster::restore::revocations::{OldRegion, Revocations, check_forced};
-use crate::cluster::restore::{RESTORE_FACTOR, confirm, generate_options, read_backup, seed, undo};
+use crate::cluster::restore::{RESTORE_FACTOR, generate_options, goes_on, read_backup, seed, undo};
 use crate::cluster::workload::pod_name;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -68,9 +70,10 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &RestoreArgs, cx: &Context
     }
 
     let backup = read_backup(file, region, args.backup()).await?;
+    let kubectl = place::connect(file, region, &args.kubernetes, cx).await?;
     let generator = Generator::new(file, args.ca_key.as_deref());
     let preview = generator.preview(&generate_options(region, args.backup())).await?;
-    let release = Release::open(file, region, &args.kubernetes, &preview, cx).await?;
+    let release = Release::open(file, region, kubectl, &args.kubernetes, &preview, cx).await?;
     let first = *region.nodes.keys().next().expect("a region has a node");
     let this = Restore { args, release, backup, generator, advice: Advice { file, region }, first };
 
@@ -168,7 +171,7 @@ impl Restore<'_> {
     /// Runs the checks of `deploy` for a release that holds these nodes.
     async fn check(&self, hold: BTreeSet<u64>, preview: &Preview, cx: &Context) -> Result<Checked> {
         let request = Request {
-            dir: &preview.dir,
+            preview,
             overrides: Overrides { hold: Some(hold), gateway_image: None },
             earlier_keys: EarlierKeys::Restore,
             takes_over: self.args.take_over,
@@ -184,11 +187,9 @@ impl Restore<'_> {
         drop(preview);
 
         let old = self.print_consequences(cx).await?;
-        if cx.dry_run.is_set() {
-            cx.line(format!("region/{} would be restored (dry run)", region.name));
+        if !goes_on(region, self.args, cx)? {
             return Ok(());
         }
-        confirm(region, self.args, cx)?;
 
         self.change(cx, async {
             self.generator.generate(&generate_options(region, self.args.backup()), cx).await?;
@@ -229,11 +230,11 @@ impl Restore<'_> {
     async fn change(&self, cx: &Context, steps: impl Future<Output = Result<Knowledge>>) -> Result {
         let Release { file, region, .. } = self.release;
         let mut restored = None;
-        let outcome = program::until_interrupted(async {
+        let work = async {
             restored = Some(steps.await?);
             seed::replace(file, region, &self.backup, &file.operator_context(cx)).await
-        })
-        .await;
+        };
+        let outcome = interrupt::until_interrupted(work, async || interrupt::interrupted()).await;
 
         // A repeated run finds the objects already changed, so a failed one must name these tasks
         // too.
@@ -270,43 +271,32 @@ impl Restore<'_> {
             check_forced(region, self.args, cause)?;
         }
 
-        cx.line(format!("The restore replaces region {name} in {kubectl}."));
-        cx.text(&format!("The backup: {}\n{}", self.backup.summary, self.backup.what_comes_back));
-        if let Some(revision) = revision {
-            cx.line(format!(
-                "The running region is at revision {revision}. Its changes after the backup are lost."
-            ));
-        }
-        if !old_nodes.is_empty() {
-            cx.line(format!("The nodes {old_nodes:?} stop. Their volumes stay."));
-        }
+        let old = match answers {
+            true if self.release.serves() => OldRegion::Serves,
+            true => OldRegion::Answers,
+            false => OldRegion::Silent,
+        };
+        let stopping = format!("The nodes {old_nodes:?} stop. Their volumes stay.");
+        let ready = if self.release.serves() { ", although it has ready pods" } else { "" };
+        let if_silent = &leader.as_ref().err().map(|cause| format!("{ready}: {cause}")).unwrap_or_default();
 
-        if answers {
-            cx.line(format!(
-                "Region {name} still answers. The command saves a backup of it before it stops a node."
-            ));
-            if self.release.is_gitops {
-                cx.line(
-                    "Its changes between that backup and your commit stay only on the old volumes, except for \
-                     the revocations made while this command waits."
-                        .to_owned(),
-                );
-            }
-        } else if let (Err(cause), false) = (leader, old_nodes.is_empty()) {
-            let state = if self.release.serves() { "has ready pods, but does" } else { "does" };
-            cx.warn(&format!("region {name} {state} not answer, so no backup of it is saved: {cause}"));
-        } else if !has_namespace {
+        cx.line(format!("The restore replaces region {name} in {kubectl}."));
+        let (backup, stopping) = (&self.backup, (!old_nodes.is_empty()).then_some(stopping));
+        Consequences { region, backup, old, revision, stopping, if_silent }.print(cx);
+        if answers && let Applier::GitOps = self.release.applier {
+            cx.line(
+                "Its changes between that backup and your commit stay only on the old volumes, except for the \
+                 revocations made while this command waits."
+                    .to_owned(),
+            );
+        }
+        if !has_namespace {
             cx.warn(&format!(
                 "that namespace does not exist, and will be created. If it is lost, first check whether its volumes \
                  have survived, and what else it had: {GUIDES}/kubernetes-backups.md#if-the-namespace-is-lost"
             ));
         }
-
-        Ok(match answers {
-            true if self.release.serves() => OldRegion::Serves,
-            true => OldRegion::Answers,
-            false => OldRegion::Silent,
-        })
+        Ok(old)
     }
 
     /// Step 4.
@@ -330,10 +320,9 @@ impl Restore<'_> {
 
         let pod =
             objects.named(POD, &pod_name(self.first)).ok_or_else(|| self.not_restored(&"its pod is gone"))?;
-        let mut restore = kubectl.pi_region(pod, &["restore", "--config", NODE_CONFIG, "--alone", "-"]);
-        restore.stdin(backup);
-
-        let printed = program::run(&mut restore, file.wait.saturating_mul(RESTORE_FACTOR)).await;
+        let restore = ["restore", "--config", NODE_CONFIG, "--alone", "-"];
+        let printed =
+            kubectl.pi_region(pod, &restore, backup.into(), file.wait.saturating_mul(RESTORE_FACTOR)).await;
         printed.map_err(|failure| self.not_restored(&failure))?.err.lines().for_each(|line| cx.show(line));
         cx.line(format!("node/{} has the backup's data", self.first));
         Ok(())
@@ -357,12 +346,13 @@ impl Restore<'_> {
         }
 
         let no_hold = Overrides { hold: Some(BTreeSet::new()), gateway_image: None };
-        let job = if release.is_gitops {
-            let rendered = release.helm.template(&file.beside(""), &no_hold).await?;
-            release.wait_for_commit("remove the line `hold` from", &rendered.objects, cx).await?;
-            None
-        } else {
-            release.upgrade(&no_hold, cx).await?
+        let job = match &release.applier {
+            Applier::Helm(helm) => release.upgrade(helm, &no_hold, cx).await?,
+            Applier::GitOps => {
+                let rendered = release.chart.template(&file.beside(""), &no_hold).await?;
+                release.wait_for_commit("remove the line `hold` from", &rendered, cx).await?;
+                None
+            }
         };
         release.follow_job(job.as_deref(), cx).await?;
         record::mark_matching(file, region, cx);

@@ -16,7 +16,7 @@ use tokio::process::{Child, ChildStdout};
 use tokio::time::timeout;
 
 use super::ssh::Machine;
-use crate::cluster::pi_region::Printed;
+use crate::cluster::program::Printed;
 
 /// How long a connection may take from this machine, and from one of the cluster's.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -24,8 +24,8 @@ use super::gateways::Gateways;
 use super::pi_region::Installed;
 use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Unit};
 use crate::cluster::file::ClusterFile;
-use crate::cluster::generator::{Generator, modified_times};
-use crate::cluster::pi_region::Printed;
+use crate::cluster::generator::Generator;
+use crate::cluster::program::Printed;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -60,9 +60,7 @@ impl<'a> Installer<'a> {
     /// Runs `pi-region generate` after the members have changed. That drops the removed nodes'
     /// addresses from the gateways' files. Returns whether a machine's file has changed.
     pub(super) async fn generate_again(&self, options: &[OsString], cx: &Context) -> Result<bool> {
-        let before = modified_times(&self.file.beside(HOSTS));
-        self.generator.generate(options, cx).await?;
-        Ok(modified_times(&self.file.beside(HOSTS)) != before)
+        Ok(self.generator.generate(options, cx).await?.has_written(HOSTS))
     }
 
     /// Installs all machines. Those without a gateway are installed concurrently. Those with one
@@ -170,7 +168,7 @@ impl<'a> Installer<'a> {
         let preview = self.generator.preview(options).await?;
         preview.show_warnings(cx);
 
-        let work = async |machine| install.run(machine, &preview.dir.join(HOSTS), &["--dry-run"]).await;
+        let work = async |machine| install.run(machine, &preview.dir().join(HOSTS), &["--dry-run"]).await;
         ssh::on_each(self.file.machines(), cx, work).await
     }
 

@@ -9,7 +9,8 @@ use pi_cluster_file::phrases::{GATEWAY_NAME, KEY_NOT_CHECKED, NEEDS_RESTART, UNT
 use pi_cluster_file::restore::InstalledNode;
 
 use super::ssh::{Machine, NODE};
-use crate::cluster::pi_region::{Printed, description};
+use crate::cluster::pi_region::description;
+use crate::cluster::program::Printed;
 use crate::failure::Result;
 
 /// The configuration of an installed node.

@@ -12,7 +12,7 @@ mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -22,7 +22,7 @@ use pi_types::terminal::shell_word;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
-use crate::cluster::pi_region::Printed;
+use crate::cluster::program::{self, Printed};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
 
@@ -94,15 +94,14 @@ impl Machine<'_> {
     }
 
     fn command_with(self, options: &[String], words: &[&str]) -> Command {
-        let mut ssh = Command::new("ssh");
+        let mut ssh = program::command("ssh");
         ssh.args(["-T", "-o", "BatchMode=yes", "-o", CONNECT_TIMEOUT]);
         for option in options {
             ssh.args(["-o", option]);
         }
 
         let remote = Vec::from_iter(words.iter().map(|word| shell_word(word)));
-        ssh.args(["--", self.host.as_str(), &remote.join(" ")]).kill_on_drop(true);
-        ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        ssh.args(["--", self.host.as_str(), &remote.join(" ")]).stdin(Stdio::piped());
         ssh
     }
 
@@ -144,8 +143,9 @@ impl Machine<'_> {
         words: &[&str],
         input: impl AsyncRead + Unpin,
     ) -> Result<Option<Printed>> {
-        let ssh = self.command(&[wrapper, words].concat()).await;
-        let Ok(output) = tokio::time::timeout(self.wait, output_of(ssh, input)).await else {
+        let mut ssh = self.command(&[wrapper, words].concat()).await;
+        let Ok(output) = tokio::time::timeout(self.wait, program::output(&mut ssh, input, |_| {})).await
+        else {
             return Err(Failure::local(format!(
                 "`{}` has not finished after {} s, and may still be running. Check the machine. To wait \
                  longer, add --wait",
@@ -172,7 +172,8 @@ impl Machine<'_> {
 
     /// Why a login without a shared connection fails. A shared one discards a jump host's messages.
     async fn unshared_failure(self) -> Option<Printed> {
-        let login = output_of(self.command_with(&[], &["true"]), tokio::io::empty());
+        let mut ssh = self.command_with(&[], &["true"]);
+        let login = program::output(&mut ssh, tokio::io::empty(), |_| {});
         let output = tokio::time::timeout(self.wait, login).await.ok()?.ok()?;
         (!output.status.success()).then(|| Printed::from(&output))
     }
@@ -252,22 +253,6 @@ pub(super) fn too_old() -> Failure {
         "this machine's pi-region is too old for this command. Install the packages of {} there",
         env!("CARGO_PKG_VERSION")
     ))
-}
-
-/// Runs `ssh`, which may end before it has read all of `input`.
-async fn output_of(mut ssh: Command, mut input: impl AsyncRead + Unpin) -> std::io::Result<Output> {
-    let mut child = ssh.spawn()?;
-    let mut stdin = child.stdin.take().expect("it is piped");
-    let send = async move {
-        _ = tokio::io::copy(&mut input, &mut stdin).await;
-        drop(stdin);
-        // Never finish, so that only the exit of `ssh` ends the `select!`.
-        std::future::pending().await
-    };
-    tokio::select! {
-        output = child.wait_with_output() => output,
-        never = send => never,
-    }
 }
 
 /// The results of one step on several machines.

@@ -11,7 +11,7 @@
 //! - The copy has no name, so nothing of it stays after a kill.
 
 use std::collections::BTreeSet;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -31,7 +31,8 @@ use super::undo::{self, Saved};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::generator::option;
 use crate::cluster::options::RestoreArgs;
-use crate::cluster::pi_region::{self, Printed};
+use crate::cluster::pi_region;
+use crate::cluster::program::Printed;
 use crate::config;
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
@@ -196,8 +197,8 @@ impl Revocations<'_> {
         let mut copy = unnamed_file(&[]).map_err(unwritable)?;
         let output = copy.try_clone().map_err(unwritable)?;
 
-        let words = Vec::from_iter(words.iter().map(OsStr::new));
-        let Printed { err, .. } = pi_region::run_with(&words, input.into(), output.into()).await?;
+        let Printed { err, .. } =
+            pi_region::run(pi_region::command().args(words).stdin(input).stdout(output)).await?;
         copy.rewind().map_err(unwritable)?;
         Ok((copy, pi_region::description(&Printed { out: err, err: String::new() })?))
     }

@@ -21,17 +21,16 @@ use jiff::Timestamp;
 use pi_cluster_file::Region;
 
 use super::deployed::{Deployed, unlisted};
-use super::values::{self, KEYS_GUIDE, Release};
+use super::values::{self, KEYS_GUIDE, Values};
 use super::{RESTORE_GUIDE, restore_steps};
 use crate::cluster::file::ClusterFile;
-use crate::cluster::workload::{label, seal_stages_of};
 
 /// Whether a held release restores or recovers the region, so that the old nodes may be stopped.
 /// Otherwise the region continues, and the rules of an ordinary upgrade apply.
 pub(super) fn starts_again(
     file: &ClusterFile<'_>,
     region: &Region,
-    release: &Release,
+    release: &Values,
     deployed: &Deployed,
     now: Timestamp,
 ) -> Result<bool, String> {
@@ -63,7 +62,7 @@ pub(super) fn starts_again(
 /// Refuses to stop the nodes of another region, which often have the same ids.
 fn check_same_region(region: &Region, deployed: &Deployed) -> Result<(), String> {
     for set in deployed.stateful_sets.values() {
-        let Some(other) = label(set, "region") else { continue };
+        let Some(other) = &set.region else { continue };
         if other != region.name.as_str() {
             return Err(format!(
                 "the release holds a node of region {}, but this namespace runs region {other}. Nothing was \
@@ -80,14 +79,14 @@ fn check_same_region(region: &Region, deployed: &Deployed) -> Result<(), String>
 fn check_same_installation(
     file: &ClusterFile<'_>,
     region: &Region,
-    release: &Release,
+    release: &Values,
     deployed: &Deployed,
 ) -> Result<(), String> {
     let is_known = |key: &String| release.seal_stages.as_ref().is_some_and(|it| it.get(key).is_some());
     let leaving = deployed.leaving(region);
     let sets = leaving.iter().map(|id| &deployed.stateful_sets[id]);
     let other_sets = sets.filter(|set| !release.has_seal_keys_of(set));
-    let mut recorded = other_sets.filter_map(seal_stages_of);
+    let mut recorded = other_sets.filter_map(|set| set.seal_stages.as_ref());
 
     let name = file.cluster.name.as_str();
     let difference = if let Some(other) = deployed.cluster_name.as_ref().filter(|other| *other != name) {
@@ -105,7 +104,7 @@ fn check_same_installation(
 }
 
 /// Refuses a change that only the rollout Job could finish, because a held release has none.
-fn check_needs_no_job(region: &Region, release: &Release, deployed: &Deployed) -> Result<(), String> {
+fn check_needs_no_job(region: &Region, release: &Values, deployed: &Deployed) -> Result<(), String> {
     let must_join = |id: &&u64| match &deployed.leader {
         Ok(seen) if deployed.changes_nodes(region) => !seen.voters().contains(id),
         _ => !deployed.stateful_sets.contains_key(id),

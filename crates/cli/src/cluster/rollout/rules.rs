@@ -10,9 +10,9 @@ use jiff::Timestamp;
 use pi_cluster_file::Region;
 use pi_cluster_file::plan::{self, Observed};
 
-pub(in crate::cluster) use super::deployed::Deployed;
 use super::deployed::unlisted;
-pub(in crate::cluster) use super::values::Release;
+pub(in crate::cluster) use super::deployed::{Deployed, Listed};
+pub(in crate::cluster) use super::values::Values;
 use super::{held, restore_steps, values};
 use crate::cluster::file::ClusterFile;
 
@@ -29,7 +29,7 @@ pub(in crate::cluster) enum Verdict {
 
 /// Whether [`judge`] depends on the leader's answer. Otherwise the hook does not ask for it, so
 /// that a release which repairs a region does not wait for that region.
-pub(super) fn needs_leader(region: &Region, release: &Release, deployed: &Deployed) -> bool {
+pub(super) fn needs_leader(region: &Region, release: &Values, deployed: &Deployed) -> bool {
     deployed.changes_nodes(region) || (release.is_held && values::new_image(release, deployed).is_some())
 }
 
@@ -37,7 +37,7 @@ pub(super) fn needs_leader(region: &Region, release: &Release, deployed: &Deploy
 pub(in crate::cluster) fn judge(
     file: &ClusterFile<'_>,
     region: &Region,
-    release: &Release,
+    release: &Values,
     deployed: &Deployed,
     now: Timestamp,
 ) -> Result<Verdict, String> {
@@ -80,7 +80,7 @@ fn check_no_old_volume_starts(region: &Region, deployed: &Deployed) -> Result<()
 fn judge_upgrade(
     file: &ClusterFile<'_>,
     region: &Region,
-    release: &Release,
+    release: &Values,
     deployed: &Deployed,
     now: Timestamp,
 ) -> Result<Verdict, String> {
@@ -150,37 +150,4 @@ fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>,
 }
 
 #[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use pi_cluster_file::Cluster;
-    use pi_cluster_file::plan::Member;
-
-    use super::*;
-
-    /// The ids that stay, if a file with `lines` meets the voters 1 to `voters`.
-    fn staying(lines: &str, voters: u64, down: &[u64]) -> Result<Option<Vec<u64>>, String> {
-        let text = format!("name = 'pi'\ngateways = ['a']\n[regions.eu]\n{lines}");
-        let cluster = Cluster::parse(Path::new("cluster.toml"), &text).unwrap();
-        let (raft_address, client_address) = Default::default();
-        let voter = Member { raft_address, client_address, is_voter: true, is_up: true };
-        let members = (1..=voters).map(|id| (id, Member { is_up: !down.contains(&id), ..voter.clone() }));
-
-        let seen = Observed { members: members.collect(), ..Observed::default() };
-        let smaller = without_new_nodes(cluster.in_kubernetes().next().unwrap().0, &seen)?;
-        Ok(smaller.map(|region| region.nodes.into_keys().collect()))
-    }
-
-    #[test]
-    fn running_nodes_leave_before_their_pods_if_at_most_one_voter_is_missing_meanwhile() {
-        assert_eq!(staying("nodes = [1, 2, 3]\nremoved = [4, 5]", 5, &[]), Ok(Some(vec![1, 2, 3])));
-        assert_eq!(staying("nodes = [1, 3, 4]\nremoved = [2]", 3, &[]), Ok(Some(vec![1, 3])));
-        assert_eq!(staying("nodes = [1, 2, 3, 6, 7]\nremoved = [4, 5]", 5, &[4, 5]), Ok(None));
-
-        for (lines, voters) in [("nodes = [1, 4, 5]\nremoved = [2, 3]", 3), ("nodes = [2]\nremoved = [1]", 1)]
-        {
-            let refusal = staying(lines, voters, &[]).unwrap_err();
-            assert!(refusal.contains("Add the new nodes in one upgrade"), "{refusal}");
-        }
-    }
-}
+mod tests;

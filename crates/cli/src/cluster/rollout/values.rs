@@ -7,18 +7,17 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use pi_cluster_file::Region;
 use pi_cluster_file::stages::Stages;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
-use super::deployed::Deployed;
+use super::deployed::{Deployed, StatefulSet};
 use super::restore_steps;
-use crate::cluster::workload::{SEAL_SECRET, annotation, image, pod_spec, runs_node, seal_stages_of};
 
 pub(super) const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
 /// How long a new pod may need to get a machine, a volume and its image.
 const POD_STARTS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
 /// The values of a release that is about to be applied.
-pub(in crate::cluster) struct Release {
+pub(in crate::cluster) struct Values {
     /// Whether the value `hold` lists a node.
     pub(super) is_held: bool,
     /// The nodes' image.
@@ -34,49 +33,67 @@ pub(in crate::cluster) struct Release {
     pub(super) seal_stages: Option<Stages>,
     /// Until when each new node may format its volume.
     /// Compatibility with 0.12.0: its values do not have these times.
-    format_until: BTreeMap<u64, String>,
+    format_until: BTreeMap<u64, Timestamp>,
 }
 
-impl Release {
+impl Values {
     /// `var` returns a variable of the hook's container by its name.
-    pub(in crate::cluster) fn from_variables(var: impl Fn(&str) -> Option<String>) -> Self {
+    pub(in crate::cluster) fn from_variables(var: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let var = |name| var(name).filter(|value| !value.is_empty());
-        Self {
+        Ok(Self {
             is_held: var("CHART_HOLD").is_some(),
             image: var("CHART_IMAGE"),
             storage: var("CHART_STORAGE"),
             storage_class: var("CHART_STORAGE_CLASS").unwrap_or_default(),
             seal_secret: var("CHART_SEAL_SECRET"),
-            seal_stages: var("CHART_SEAL_STAGES").and_then(|json| serde_json::from_str(&json).ok()),
-            format_until: var("CHART_FORMAT_UNTIL")
-                .and_then(|json| serde_json::from_str(&json).ok())
-                .unwrap_or_default(),
-        }
+            seal_stages: parse_json("sealStages", var("CHART_SEAL_STAGES"))?,
+            format_until: format_until(var("CHART_FORMAT_UNTIL"))?,
+        })
     }
 
     /// Whether a StatefulSet has the same seal keys. Their Secret is named by their hash.
-    pub(super) fn has_seal_keys_of(&self, set: &Value) -> bool {
-        self.seal_secret.is_some() && annotation(set, SEAL_SECRET) == self.seal_secret.as_deref()
+    pub(super) fn has_seal_keys_of(&self, set: &StatefulSet) -> bool {
+        self.seal_secret.is_some() && set.seal_secret == self.seal_secret
     }
 }
 
+/// Reads a value below `generated`, which the chart passes as JSON.
+fn parse_json<T: DeserializeOwned>(name: &str, json: Option<String>) -> Result<Option<T>, String> {
+    serde_json::from_str(json.as_deref().unwrap_or("null")).map_err(|cause| malformed(name, &cause))
+}
+
+fn format_until(json: Option<String>) -> Result<BTreeMap<u64, Timestamp>, String> {
+    const NAME: &str = "formatUntil";
+    let times: BTreeMap<u64, String> = parse_json(NAME, json)?.unwrap_or_default();
+    times
+        .into_iter()
+        .map(|(id, time)| Ok((id, time.parse().map_err(|cause| malformed(NAME, &cause))?)))
+        .collect()
+}
+
+/// A malformed value is refused, because a rule would pass without it.
+fn malformed(name: &str, cause: &dyn std::error::Error) -> String {
+    format!(
+        "cannot read the value `generated.{name}`: {cause}. Nothing was changed. Do not edit the generated \
+         values. To write them again: `pi cluster deploy -f cluster.toml`"
+    )
+}
+
 /// The release's image, if a deployed node has another one.
-pub(super) fn new_image<'a>(release: &'a Release, deployed: &Deployed) -> Option<&'a str> {
-    let all_have = |wanted| deployed.stateful_sets.values().all(|set| image(pod_spec(set)) == Some(wanted));
+pub(super) fn new_image<'a>(release: &'a Values, deployed: &Deployed) -> Option<&'a str> {
+    let all_have = |wanted| deployed.stateful_sets.values().all(|set| set.image.as_deref() == Some(wanted));
     release.image.as_deref().filter(|wanted| !all_have(wanted))
 }
 
 /// Refuses another size or class of the volumes, because a StatefulSet's claim template cannot
 /// change. The chart's templates check that too, with Helm's `lookup`, but that function returns
 /// nothing when Argo CD renders them.
-pub(super) fn check_volumes(region: &Region, release: &Release, deployed: &Deployed) -> Result<(), String> {
+pub(super) fn check_volumes(region: &Region, release: &Values, deployed: &Deployed) -> Result<(), String> {
     let Some(wanted_size) = &release.storage else { return Ok(()) };
     let wanted_class = &release.storage_class;
 
     for (id, set) in &deployed.stateful_sets {
-        let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
-        let size = claim["resources"]["requests"]["storage"].as_str().unwrap_or_default();
-        let class = claim["storageClassName"].as_str().unwrap_or_default();
+        let StatefulSet { storage: size, storage_class: class, .. } = set;
         if region.nodes.contains_key(id) && (size != wanted_size || class != wanted_class) {
             return Err(format!(
                 "`node.storage` and `node.storageClassName` cannot change: node {id} has {size:?} and \
@@ -91,7 +108,7 @@ pub(super) fn check_volumes(region: &Region, release: &Release, deployed: &Deplo
 /// Refuses values that undo a step in the rotation of a seal key. Older values could take a key
 /// from the nodes that they now need. The chart's templates check that too, but not in a rollback
 /// or under Argo CD.
-pub(super) fn check_seal_keys(region: &Region, release: &Release, deployed: &Deployed) -> Result<(), String> {
+pub(super) fn check_seal_keys(region: &Region, release: &Values, deployed: &Deployed) -> Result<(), String> {
     if release.seal_secret.is_none() {
         return Ok(());
     }
@@ -103,7 +120,7 @@ pub(super) fn check_seal_keys(region: &Region, release: &Release, deployed: &Dep
             continue;
         }
 
-        let Some(present) = seal_stages_of(set) else { continue };
+        let Some(present) = &set.seal_stages else { continue };
         let undone = match &release.seal_stages {
             Some(wanted) => present.undone_by(wanted, "seal key"),
             None => Some("has other seal keys, in values of an earlier version".to_owned()),
@@ -126,17 +143,15 @@ pub(super) fn check_seal_keys(region: &Region, release: &Release, deployed: &Dep
 /// for its review.
 pub(super) fn check_new_nodes_can_start(
     region: &Region,
-    release: &Release,
+    release: &Values,
     deployed: &Deployed,
     now: Timestamp,
 ) -> Result<(), String> {
     let (mut causes, mut options) = (Vec::new(), Vec::new());
     for id in region.nodes.keys() {
-        let Some(until) = release.format_until.get(id).and_then(|time| time.parse::<Timestamp>().ok()) else {
-            continue;
-        };
+        let Some(&until) = release.format_until.get(id) else { continue };
         let is_member = deployed.leader.as_ref().is_ok_and(|seen| seen.members.contains_key(id));
-        let is_formatted = is_member || deployed.pods.get(id).is_some_and(runs_node);
+        let is_formatted = is_member || deployed.pods.get(id).is_some_and(|pod| pod.runs_node);
         if !is_formatted && until < now + POD_STARTS_WITHIN {
             causes.push(format!("the new node {id} may format its volume only until {until}"));
             options.push(format!("--format {}/{id}", region.name));

@@ -34,10 +34,11 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Extensions, Request};
 
-use self::rules::{Certificates, ProbeError, Verdict};
+use self::rules::{Certificates, ProbeError};
 use super::super::dial::{self, Connection};
 use super::trust::{self, Trust};
 use crate::cluster::file::ClusterFile;
+use crate::cluster::file::certificates::Verdict;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -95,13 +96,13 @@ impl<'a> Probe<'a> {
             |cause| Failure::local(format!("{}: clients would refuse {path}: {cause}", gateway.host));
 
         match certificates.judge_public(trust, state.unverified.as_deref()) {
-            Verdict::NothingNew => return Ok(()),
-            Verdict::Refused(cause) => return Err(refused(cause)),
-            Verdict::Unverifiable => cx.warn_once(&format!(
+            None => return Ok(()),
+            Some(Verdict::Refused(cause)) => return Err(refused(cause)),
+            Some(Verdict::Unverifiable) => cx.warn_once(&format!(
                 "cannot check {path}, because the configuration of `pi` trusts only the cluster's CA. Add the \
                  certificate's CA: /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
             )),
-            Verdict::Trusted => {}
+            Some(Verdict::Trusted) => {}
         }
         if self.names(gateway).any(|name| certificates.is_public_for(name)) {
             return Ok(());

@@ -11,7 +11,7 @@ use pi_cluster_file::{Host, Region};
 use super::super::pi_region::NODE_CONFIG;
 use super::super::ssh::{Machine, NODE};
 use crate::cluster::file::ClusterFile;
-use crate::cluster::pi_region::Printed;
+use crate::cluster::program::Printed;
 use crate::cluster::restore::{self, RESTORE_FACTOR};
 use crate::context::unreadable;
 use crate::failure::{Failure, Result};

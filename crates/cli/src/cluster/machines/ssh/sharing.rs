@@ -11,14 +11,14 @@ use std::fs::{self, DirBuilder};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use pi_cluster_file::Host;
 use pi_runtime::files;
 use pi_runtime::process::User;
-use tokio::process::Command;
+
+use crate::cluster::program;
 
 /// An unused connection ends after 10 s, so even consecutive commands open at most four in 30 s.
 const PERSIST: &str = "ControlPersist=10";
@@ -106,9 +106,9 @@ fn private_config(parent: &Path) -> Option<PathBuf> {
 
 /// The settings with which `ssh` would run a command on `host`. It does not connect.
 async fn settings(host: &Host, options: &[&str]) -> String {
-    let mut ssh = Command::new("ssh");
-    ssh.arg("-G").args(options).args(["--", host.as_str(), "true"]).stdin(Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(CONFIG_TIMEOUT, ssh.output()).await {
+    let mut ssh = program::command("ssh");
+    ssh.arg("-G").args(options).args(["--", host.as_str(), "true"]);
+    match tokio::time::timeout(CONFIG_TIMEOUT, program::output(&mut ssh, tokio::io::empty(), |_| {})).await {
         Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).into_owned(),
         _ => String::new(),
     }

@@ -17,6 +17,7 @@ use pi_net::PeerIdentity;
 use rustls::pki_types::CertificateDer;
 
 use super::super::trust::{self, Trust};
+use crate::cluster::file::certificates::Verdict;
 use crate::cluster::machines::dial;
 
 /// The chains that a gateway should have, in PEM. One that cannot be read here is empty.
@@ -24,17 +25,6 @@ pub(super) struct Certificates {
     pub own: String,
     /// `None` without the setting `tls.user_certificate`.
     pub public: Option<String>,
-}
-
-/// Whether clients would accept the chain of a public certificate.
-pub(super) enum Verdict {
-    /// The file is not here, or the gateway already presents its chain.
-    NothingNew,
-    Trusted,
-    /// `pi` trusts only the cluster's CA, so even a good certificate of a public CA fails.
-    Unverifiable,
-    /// Has the cause.
-    Refused(String),
 }
 
 impl Certificates {
@@ -52,18 +42,14 @@ impl Certificates {
         names.iter().find(|name| !name.contains("://")).map(|name| name.replace('*', "any"))
     }
 
+    /// Judges the public chain. `None` if its file is not here, or the gateway already presents it.
+    ///
     /// If every gateway had an unknown issuer at the start of the command, `pi` probably lacks a CA
     /// that the clients have. `unverified` is then the chain that this gateway presented.
-    pub(super) fn judge_public(&self, trust: &Trust, unverified: Option<&[u8]>) -> Verdict {
-        let chain = trust::certificates(self.public_pem());
-        if self.public_pem().is_empty() || unverified == Some(trust::bytes_of(&chain).as_slice()) {
-            return Verdict::NothingNew;
-        }
-        match trust.cas.check(self.public_pem(), &[]) {
-            Ok(()) => Verdict::Trusted,
-            Err(cause) if trust.cas.has_external_ca() => Verdict::Refused(cause),
-            Err(_) => Verdict::Unverifiable,
-        }
+    pub(super) fn judge_public(&self, trust: &Trust, unverified: Option<&[u8]>) -> Option<Verdict> {
+        let chain = trust::bytes_of(&trust::certificates(self.public_pem()));
+        let is_new = !self.public_pem().is_empty() && unverified != Some(chain.as_slice());
+        is_new.then(|| Verdict::of(&trust.cas, self.public_pem(), &[]))
     }
 
     /// Whether `presented` is known to be neither of these. It compares whole chains, because a new

@@ -14,24 +14,44 @@ use pi_client::settings::{Authority, Settings, Side};
 use pi_cluster_file::{Gateway, layout};
 use pi_runtime::causes;
 
-use crate::cluster::file::{ClusterFile, read_pem};
+use super::{ClusterFile, read_pem};
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
+/// Whether clients would accept the chain of a user certificate.
+pub(in crate::cluster) enum Verdict {
+    Trusted,
+    /// `pi` trusts only the cluster's CA, so even a good certificate of a public CA fails.
+    Unverifiable,
+    /// Has the cause.
+    Refused(String),
+}
+
+impl Verdict {
+    /// Judges a chain in PEM for clients that trust `cas`, and dial one of `names` if there are any.
+    pub(in crate::cluster) fn of(cas: &TrustedCas, chain: &str, names: &[&str]) -> Self {
+        match cas.check(chain, names) {
+            Ok(()) => Self::Trusted,
+            Err(cause) if cas.has_external_ca() => Self::Refused(cause),
+            Err(_) => Self::Unverifiable,
+        }
+    }
+}
+
 impl ClusterFile<'_> {
     /// The CAs that the cluster's servers trust, in PEM.
-    pub(super) fn cas(&self) -> String {
+    pub(in crate::cluster) fn cas(&self) -> String {
         read_pem(&self.keys().ca().certificate)
     }
 
     /// Those CAs, to verify a server. `None` if none is valid.
-    pub(super) fn own_cas(&self) -> Option<TrustedCas> {
+    pub(in crate::cluster) fn own_cas(&self) -> Option<TrustedCas> {
         TrustedCas::read(&self.keys().ca().certificate).ok()
     }
 
     /// The settings of `pi` that stand in for those of all clients.
-    pub(super) fn client_settings(&self, cx: &Context) -> Option<Settings> {
+    pub(in crate::cluster) fn client_settings(&self, cx: &Context) -> Option<Settings> {
         // Without CAs in `keys`, even the default configuration is better than none.
         let uses_config = Self::is_configured(cx) || self.cas().is_empty();
         config::settings(Side::Operator, cx).ok().filter(|_| uses_config)
@@ -63,7 +83,7 @@ impl ClusterFile<'_> {
     }
 
     /// A gateway's certificate from the cluster's CA, in PEM.
-    pub(super) fn own_certificate(&self, gateway: &Gateway) -> String {
+    pub(in crate::cluster) fn own_certificate(&self, gateway: &Gateway) -> String {
         read_pem(&self.keys().gateway(&gateway.host).certificate)
     }
 
@@ -80,7 +100,7 @@ impl ClusterFile<'_> {
     }
 
     /// The name under which a gateway reports to the nodes.
-    pub(super) fn gateway_name(&self, gateway: &Gateway) -> String {
+    pub(in crate::cluster) fn gateway_name(&self, gateway: &Gateway) -> String {
         let names = Description::first(&self.own_certificate(gateway)).map(|it| it.names).unwrap_or_default();
         layout::gateway_name(&self.cluster.name, &gateway.host, &names)
     }

@@ -1,0 +1,177 @@
+//! What `pi cluster deploy` will change in one region. Every run prints that before it acts.
+
+use std::collections::BTreeSet;
+
+use pi_cluster_file::Region;
+use serde_json::Value;
+
+use super::chart::Overrides;
+use super::checks::{Checked, EarlierKeys, Request};
+use super::kubectl::Kubectl;
+use super::objects::{Change, JOB, Objects, STATEFUL_SET};
+use super::release::{self, Release};
+use super::{GUIDES, keys};
+use crate::cluster::file::{ClusterFile, issuers};
+use crate::cluster::options::DeployArgs;
+use crate::cluster::preview::Preview;
+use crate::cluster::workload::{annotation, image, pod_spec, text};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+/// The checked change of one region.
+pub(super) struct Plan<'a> {
+    pub release: Release<'a>,
+    pub checked: Checked,
+    /// The Secrets that change.
+    secrets: Vec<Change>,
+}
+
+impl<'a> Plan<'a> {
+    /// Runs the checks, and changes nothing.
+    pub(super) async fn check(
+        file: &'a ClusterFile<'a>,
+        region: &'a Region,
+        kubectl: Kubectl,
+        args: &DeployArgs,
+        preview: &Preview,
+        cx: &Context,
+    ) -> Result<Self> {
+        let release = Release::open(file, region, kubectl, &args.kubernetes, preview, cx).await?;
+        if let (Err(cause), true) = (&release.leader, release.has_unknown_ca) {
+            return Err(Failure::other_cluster(cause.clone()));
+        }
+        if release.is_formed() && !release.has_namespace {
+            return Err(namespace_is_missing(&release));
+        }
+
+        let hold = (!args.hold.is_empty()).then(|| BTreeSet::from_iter(args.hold.iter().copied()));
+        if hold.is_some() {
+            release.check_may_hold()?;
+        }
+        let request = Request {
+            preview,
+            overrides: Overrides { hold, gateway_image: None },
+            earlier_keys: if args.step_back { EarlierKeys::StepBack } else { EarlierKeys::Refuse },
+            takes_over: args.take_over,
+        };
+        let checked = release.check(&request, cx).await?;
+        if let (Ok(_), Some(cx)) = (&release.leader, release::operator_context(file, preview, cx)) {
+            issuers::check(file, region, &issuers::of_region(region), &cx).await?;
+        }
+
+        if let (Err(cause), true) = (&release.leader, release.is_formed() && args.hold.is_empty()) {
+            cx.warn(&format!("the file was not compared with region {}: {cause}", region.name));
+        }
+        let secrets = keys::changed_secrets(&release.kubectl, region, preview.dir()).await?;
+        Ok(Self { release, checked, secrets })
+    }
+
+    /// `--dry-run`: prints what would change.
+    pub(super) fn print_for_dry_run(&self, cx: &Context) {
+        let Self { release, .. } = self;
+        cx.lines(self.lines("would").iter().map(|line| release.labelled(&format!("{line} (dry run)"))));
+        cx.line(format!("region/{} passes the checks in {} (dry run)", release.region.name, release.kubectl));
+    }
+
+    /// Prints where the command is about to act, and what it changes there.
+    pub(super) fn print(&self, cx: &Context) {
+        let Release { region, kubectl, .. } = &self.release;
+        cx.show(&format!(
+            "The plan for region {} in {kubectl}:\n- {}",
+            region.name,
+            self.lines("will").join("\n- ")
+        ));
+    }
+
+    /// One line for each change, with the images first. `will` is the lines' auxiliary verb.
+    fn lines(&self, will: &str) -> Vec<String> {
+        let (present, wanted) = (&self.release.objects, &self.checked.rendered);
+        let images = |servers, old: BTreeSet<&str>, new: Option<&str>| {
+            let (old, new) = (Vec::from_iter(old).join(" and "), new.unwrap_or_default());
+            match old.as_str() {
+                "" => format!("the {servers} {will} get the image {new}"),
+                old if old == new => format!("the {servers} keep the image {new}"),
+                old => format!("the {servers} {will} change from the image {old} to {new}"),
+            }
+        };
+        let mut lines = vec![
+            images("nodes", node_images(present), self.nodes_image()),
+            images("gateways", gateway_image(present).into_iter().collect(), gateway_image(wanted)),
+        ];
+
+        // This also shows that the upgrade undoes a `kubectl scale`.
+        let replicas = |objects: &Objects| objects.gateways()?["spec"]["replicas"].as_u64();
+        if let Some((old, new)) = replicas(present).zip(replicas(wanted)).filter(|(old, new)| old != new) {
+            lines.push(format!("the number of gateways {will} change from {old} to {new}"));
+        }
+
+        let line = |change: &Change| format!("{} {will} be {}", change.object, change.action.word());
+        lines.extend(self.secrets.iter().chain(&self.changed_objects()).map(line));
+        lines
+    }
+
+    fn changed_objects(&self) -> Vec<Change> {
+        let rendered = &self.checked.rendered;
+        match &self.checked.by_helm {
+            Some(helm) => lasting(&helm.previous).changes_to(&lasting(rendered), |object| object),
+            // What the GitOps tool has rendered is unknown, so only the nodes are compared.
+            None => {
+                let sets = |of: &Objects| Objects(of.of_nodes(STATEFUL_SET).into_values().cloned().collect());
+                sets(&self.release.objects).changes_to(&sets(rendered), |set| &set["kind"])
+            }
+        }
+    }
+
+    pub(super) fn changes_nodes(&self) -> bool {
+        self.release.objects.nodes() != self.checked.rendered.nodes()
+    }
+
+    /// The image that the values give to the nodes.
+    fn nodes_image(&self) -> Option<&str> {
+        node_images(&self.checked.rendered).first().copied()
+    }
+
+    pub(super) fn changes_nodes_image(&self) -> bool {
+        self.release.is_formed()
+            && node_images(&self.release.objects).into_iter().any(|it| Some(it) != self.nodes_image())
+    }
+
+    /// The image that the gateways keep until all nodes have the new one. `None` if their image
+    /// does not change, or if the operator has chosen it with the value `gateway.image`.
+    pub(super) fn old_gateway_image(&self) -> Option<&str> {
+        let wanted = gateway_image(&self.checked.rendered);
+        let is_set =
+            self.checked.by_helm.as_ref().is_some_and(|it| !text(&it.values["gateway"]["image"]).is_empty());
+        if wanted != self.nodes_image() || is_set || !self.release.is_formed() {
+            return None;
+        }
+        self.release.objects.running_gateway_image().filter(|running| Some(*running) != wanted)
+    }
+}
+
+fn node_images(objects: &Objects) -> BTreeSet<&str> {
+    objects.of_nodes(STATEFUL_SET).into_values().filter_map(|set| image(pod_spec(set))).collect()
+}
+
+fn gateway_image(objects: &Objects) -> Option<&str> {
+    image(pod_spec(objects.gateways()?))
+}
+
+/// The objects without the hooks and Jobs, which are new in every revision.
+fn lasting(objects: &Objects) -> Objects {
+    let is_lasting = |object: &&Value| object["kind"] != JOB && annotation(object, "helm.sh/hook").is_none();
+    Objects(objects.0.iter().filter(is_lasting).cloned().collect())
+}
+
+fn namespace_is_missing(release: &Release<'_>) -> Failure {
+    Failure::local(format!(
+        "region {name} was formed, but {} does not exist. Nothing was changed.\n\
+         If that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{name}], or add \
+         --kube-context NAME.\n\
+         If the namespace is lost, its volumes may have survived ({GUIDES}/kubernetes-backups.md#if-the-namespace-is-lost). \
+         Otherwise: `pi cluster restore -f {} -r {name} BACKUP`",
+        release.kubectl,
+        release.file.quoted_path(),
+        name = release.region.name
+    ))
+}
