@@ -2,7 +2,8 @@
 //! so it lies below `hosts`, which Git ignores, and is deleted as soon as possible.
 //!
 //! Several commands may have a preview at the same time. Each holds a shared lock on the cluster
-//! file's directory, so a command that gets the exclusive lock knows that all previews are leftovers.
+//! file's directory, so a command that gets the exclusive lock knows that all previews are
+//! leftovers.
 
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;

@@ -178,7 +178,8 @@ async fn feed<T>(stdin: Option<ChildStdin>, mut input: impl AsyncRead + Unpin) -
     std::future::pending().await
 }
 
-/// Asks a child process to exit, and waits for that. Tokio then kills it if necessary, and reaps it.
+/// Asks a child process to exit, and waits for that. Tokio then kills it if necessary, and reaps
+/// it.
 struct StopOnDrop(Pid);
 
 impl Drop for StopOnDrop {

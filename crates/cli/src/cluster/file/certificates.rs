@@ -29,7 +29,8 @@ pub(in crate::cluster) enum Verdict {
 }
 
 impl Verdict {
-    /// Judges a chain in PEM for clients that trust `cas`, and dial one of `names` if there are any.
+    /// Judges a chain in PEM for clients that trust `cas`, and dial one of `names` if there are
+    /// any.
     pub(in crate::cluster) fn of(cas: &TrustedCas, chain: &str, names: &[&str]) -> Self {
         match cas.check(chain, names) {
             Ok(()) => Self::Trusted,

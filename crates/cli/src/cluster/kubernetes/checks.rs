@@ -263,7 +263,8 @@ impl Release<'_> {
     }
 
     /// Refuses a release that a GitOps tool applies, which would undo Helm's changes. Helm's
-    /// annotation alone proves nothing: Flux sets it too, and it stays when Argo CD adopts a release.
+    /// annotation alone proves nothing: Flux sets it too, and it stays when Argo CD adopts a
+    /// release.
     fn check_no_tool_applies(&self) -> Result {
         let mut workloads = self.objects.of_nodes(STATEFUL_SET).into_values().chain(self.objects.gateways());
         let Some(tool) = workloads.find_map(other_applier) else { return Ok(()) };

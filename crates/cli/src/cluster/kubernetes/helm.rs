@@ -24,7 +24,8 @@ const WITH_VALUES: &str = "pi cluster deploy, with further values";
 const HOOK_TIMEOUT: &str = "--timeout=11m";
 /// A shell script that runs its arguments with SIGHUP ignored. Helm records its revision as failed
 /// at Ctrl-C and SIGTERM, but the loss of the terminal would leave it pending, which blocks later
-/// upgrades. A process group of its own would protect Helm too, but suspend a login plugin that asks.
+/// upgrades. A process group of its own would protect Helm too, but suspend a login plugin that
+/// asks.
 const WITHOUT_HANGUP: &str = r#"trap '' HUP; exec "$@""#;
 
 /// Whether the chart's templates may read the namespace, to check the values against it.
@@ -41,7 +42,8 @@ pub(super) struct Revision {
     pub objects: Objects,
     /// The values that were passed to Helm.
     pub values: Value,
-    /// Whether Helm applies it on the server, as Helm 4 does for the releases that it has installed.
+    /// Whether Helm applies it on the server, as Helm 4 does for the releases that it has
+    /// installed.
     is_server_side: bool,
 }
 

@@ -66,7 +66,8 @@ impl Kubectl {
     }
 
     /// Makes one request with the operator's own input and error output, so that a login plugin
-    /// works as in any other call of kubectl. Later calls find the token that the plugin has cached.
+    /// works as in any other call of kubectl. Later calls find the token that the plugin has
+    /// cached.
     pub(super) async fn log_in(&self) -> Result {
         let mut request = self.command(&["get", "--raw=/api"]);
         program::run(request.stderr(Stdio::inherit()), LOGIN_TIMEOUT, &self.cx).await.map(drop)
