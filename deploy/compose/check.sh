@@ -7,7 +7,7 @@ set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
 pi=${PI:-$PI_BIN_DIR/pi}
-# The stack starts without .env, as in release 0.1.0: the project is named after the directory.
+# The stack starts without .env, so the project is named after the directory.
 project=pi-check-$$
 renamed=$project-renamed
 stack=$1/$project
@@ -104,28 +104,21 @@ say "a kubelet has registered its machine"
 echo "COMPOSE_PROJECT_NAME=$renamed" >.env
 refused . docker-compose up -d
 [ -z "$(docker ps --quiet --filter "label=com.docker.compose.project=$renamed")" ] || fail "servers run on empty volumes"
-docker-compose logs --no-color setup | grep -q upgrade.sh || fail "setup does not name upgrade.sh"
+docker-compose logs --no-color setup | grep -q COMPOSE_PROJECT_NAME= || fail "setup does not name the remedy"
 say "under another project name, no server starts on the empty volumes"
 
 for image in pi-secrets pi-secrets-setup; do
     docker tag "$image:$PI_TAG" "$image:$PI_TAG-next"
 done
 PI_TAG=$PI_TAG-next
+echo "COMPOSE_PROJECT_NAME=$project" >.env
 sh upgrade.sh >last.log 2>&1 || fail "upgrade.sh failed"
 images=$(docker ps --filter "label=com.docker.compose.project=$project" --format '{{.Image}}' | uniq -c | xargs)
 [ "$images" = "8 pi-secrets:$PI_TAG" ] || fail "expected 8 servers with the new image, found: $images"
 find_gateway
 eventually reads_back first
 eventually healthy --all-regions
-say "upgrade.sh found the volumes, and all servers run the new image"
-
-# With data in both projects, the operator must choose.
-docker run --rm --network none --volume "${renamed}_eu-west1-1:/disk" "pi-secrets-setup:$PI_TAG" -c ': >/disk/marker.json'
-echo "COMPOSE_PROJECT_NAME=$renamed" >.env
-refused 'both have data' sh upgrade.sh
-sh upgrade.sh "$project" >last.log 2>&1 || fail "upgrade.sh $project failed"
-grep -qx "COMPOSE_PROJECT_NAME=$project" .env || fail ".env does not name the project"
-say "with data in two projects, upgrade.sh needs the name of one"
+say "after upgrade.sh, all servers run the new image"
 
 network=${project}_default
 leader=$("$pi" cluster status -r us-central1 | sed -n 's/.*leader node \([0-9]*\).*/\1/p')

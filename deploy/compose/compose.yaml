@@ -21,7 +21,7 @@ x-node: &node
 
 services:
   # Creates keys, certificates and data directories once; see setup.sh. If it fails on an existing
-  # stack, the volumes are under another project name: run `sh upgrade.sh`.
+  # stack, the volumes are under another project name: correct that name in `.env`.
   setup:
     image: pi-secrets-setup:${PI_TAG:-dev}
     command: [/setup.sh]

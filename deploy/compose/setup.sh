@@ -72,7 +72,8 @@ has_data() {
 }
 if [ -e /cluster/made ] && ! has_data; then
     echo "error: ./cluster belongs to an existing stack, but all volumes of this project are empty." >&2
-    echo "A stack of release 0.1.0 has its volumes under another project name. To use them: sh upgrade.sh" >&2
+    echo "\`docker volume ls\` shows the project that has the data. Write its name into .env." >&2
+    echo "For a stack of release 0.1.0, that line is COMPOSE_PROJECT_NAME=compose" >&2
     echo "If you deleted the volumes on purpose, empty ./cluster to create a new stack." >&2
     echo "Keep a copy of ./cluster first: no backup can be read without its keys." >&2
     exit 1
