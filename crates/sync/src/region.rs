@@ -3,7 +3,6 @@
 //! The watch only signals that something changed. `reader` then reads the secrets, so nothing
 //! depends on resuming a watch, or on the order of revisions across a restore.
 
-mod group;
 mod namespace;
 mod reader;
 mod source;
@@ -19,7 +18,7 @@ use pi_client::secrets::watch_response::Kind;
 use pi_client::secrets::{AccessRequest, ListRequest, Secret, WatchRequest, WatchResponse};
 use pi_client::{CallOptions, Client, Watch, explain, reason};
 use pi_types::RegionName;
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::namespace::PiNamespace;
@@ -51,8 +50,6 @@ pub(crate) struct Region<'a> {
     reload: Notify,
     /// What is failing: the watch (`None`), or the reader of this namespace.
     broken: RefCell<BTreeSet<Option<String>>>,
-    /// Lets only one watch of `group.rs`, which finds an older region's Raft group id, be open.
-    extra_watch: Mutex<()>,
     report: &'a Report<'a>,
 }
 
@@ -81,15 +78,7 @@ impl<'a> Region<'a> {
         report.metrics.region_connected.set(1);
         let readers = namespaces.into_iter().map(|scope| (scope.to_owned(), Reader::new(scope))).collect();
         let client = watch::Sender::new(client);
-        Ok(Region {
-            owner,
-            readers,
-            client,
-            reload: Notify::new(),
-            broken: RefCell::default(),
-            extra_watch: Mutex::new(()),
-            report,
-        })
+        Ok(Region { owner, readers, client, reload: Notify::new(), broken: RefCell::default(), report })
     }
 
     /// `None` unless the namespace, or [`ALL_NAMESPACES`], was passed to [`Region::connect`].

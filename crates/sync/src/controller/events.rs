@@ -84,7 +84,7 @@ impl Controller<'_> {
             let is_refused = sent.as_ref().is_err_and(|fault| fault.code() == Some(403));
             if is_refused && !std::mem::replace(&mut has_noted_refusal, true) {
                 let text = "cannot report problems as Events, because Kubernetes refuses to create them. \
-                    Apply the ClusterRole from the current sync.yaml";
+                    Let the sync create `events`, as the ClusterRole of the chart pi-sync does";
                 self.report.note(&key.namespace, text);
             }
             self.events.postpone(&key, if sent.is_ok() || is_refused { REPEAT_EVERY } else { RETRY_AFTER });

@@ -52,7 +52,6 @@ impl Observer<'_> {
         let feed = Feed {
             api: &|| Api::<Namespace>::all(cluster.client()),
             selection: watcher::Config { label_selector: selector.clone(), ..watcher::Config::default() },
-            only: None,
             reduce: |namespace| namespace.metadata.deletion_timestamp.is_none(),
         };
 
@@ -61,7 +60,7 @@ impl Observer<'_> {
         let forbidden = Notify::new();
         let handle = |update| match update {
             Update::Failed(fault) if is_optional && fault.code() == Some(403) => forbidden.notify_one(),
-            Update::Polling(_) if is_optional => forbidden.notify_one(),
+            Update::Polling if is_optional => forbidden.notify_one(),
             update => self.namespaces_changed(update),
         };
         tokio::select! {
@@ -100,7 +99,7 @@ impl Observer<'_> {
                 cache.borrow_mut().is_selection_current = false;
                 self.failed(&subject, fault);
             }
-            Update::Polling(reason) => self.note_polling(&subject, reason),
+            Update::Polling => self.note_polling(&subject),
         }
     }
 
@@ -153,7 +152,6 @@ impl Observer<'_> {
         let feed = Feed {
             api: &|| cluster.api::<Secret>(scope),
             selection: watcher::Config::default().fields(&format!("type={SECRET_TYPE}")),
-            only: None,
             reduce: Observed::from,
         };
         let listed = Notify::new();
@@ -200,7 +198,7 @@ impl Observer<'_> {
                 self.set_connected(scope, false);
                 self.failed(&subject, fault);
             }
-            Update::Polling(reason) => self.note_polling(&subject, reason),
+            Update::Polling => self.note_polling(&subject),
         }
     }
 
@@ -233,7 +231,6 @@ impl Observer<'_> {
             api: &|| cluster.api::<ServiceAccount>(scope),
             // A role with `resourceNames` allows a watch only with this selector.
             selection: watcher::Config::default().fields(&format!("metadata.name={name}")),
-            only: (!scope.is_empty()).then_some(name),
             reduce: Account::from,
         };
         feed.follow(cluster, |update| self.account_changed(scope, name, update)).await;
@@ -263,7 +260,7 @@ impl Observer<'_> {
             Update::Applied(item) => changed(&item.namespace, Some(item.value)),
             Update::Deleted(item) => changed(&item.namespace, None),
             Update::Failed(fault) => self.failed(&subject, fault),
-            Update::Polling(reason) => self.note_polling(&subject, reason),
+            Update::Polling => self.note_polling(&subject),
         }
     }
 
@@ -297,17 +294,19 @@ impl Observer<'_> {
             };
             *message += &format!(
                 ". If Helm installed the sync, upgrade the release to create its roles again. Otherwise check \
-                 that the ClusterRole from sync.yaml allows this request. To bind that role to the service \
+                 that the ClusterRole pi-sync allows this request. To bind that role to the service \
                  account: `kubectl create {binding} --clusterrole=pi-sync --serviceaccount=pi-sync:pi-sync`"
             );
         }
         self.controller.report.failed(subject, &fault);
     }
 
-    fn note_polling(&self, subject: &Subject, reason: &str) {
+    fn note_polling(&self, subject: &Subject) {
         if !self.has_noted_polling.replace(true) {
-            let text = format!("polling Kubernetes once a minute instead of watching it, because {reason}");
-            self.controller.report.note(subject.place(), &text);
+            let text = "polling Kubernetes once a minute instead of watching it, because there are too many \
+                namespaces to watch individually. Select them with --namespace-selector, or with a wildcard \
+                such as --namespaces 'shared:team-*'";
+            self.controller.report.note(subject.place(), text);
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Controller;
 use super::queue::{Key, Kind, Trigger};
 use crate::fault::Fault;
-use crate::plan::{Account, Identity, Observed, Original, Plan, Step, Write, handover_patch};
+use crate::plan::{Account, Identity, Observed, Original, Plan, Step, Write};
 use crate::region::{PiNamespace, View};
 
 /// The interval for polling a Secret of another type that has the name which a copy needs.
@@ -250,7 +250,7 @@ impl Job<'_> {
 
     /// Asks the plan, with the payload from Pi if the namespace should have a copy.
     async fn change(&self, view: &View, observed: Option<&Rc<Observed>>) -> Result<Change, Fault> {
-        let Key { namespace, name, .. } = self.key;
+        let Key { name, .. } = self.key;
         let plan = self.plan(view);
         let is_maintained = plan.maintains(name, observed.map(Rc::as_ref));
         let listed = view.secrets.get(name);
@@ -262,16 +262,11 @@ impl Job<'_> {
             _ => None,
         };
 
-        let step = self.controller.cache.borrow_mut().with_facts(namespace, |cache, facts| {
-            if let Some(observed) = observed {
-                plan.infer_group(observed, cache.secrets_in(namespace), facts);
-            }
-            match (&original, observed) {
-                (Some(original), observed) => plan.step(original, observed.map(Rc::as_ref), facts),
-                (None, Some(observed)) => plan.step_without_original(observed, facts),
-                (None, None) => Step::Nothing,
-            }
-        });
+        let step = match (&original, observed) {
+            (Some(original), observed) => plan.step(original, observed.map(Rc::as_ref)),
+            (None, Some(observed)) => plan.step_without_original(observed),
+            (None, None) => Step::Nothing,
+        };
         let warning =
             plan.warning(&step, listed.map(|it| &it.metadata), original.as_deref(), observed.map(Rc::as_ref));
         self.controller.report.advise(&self.key.subject(), warning);
@@ -327,7 +322,6 @@ impl Job<'_> {
                 self.delete_for_replacement(plan, original, &observed).await?;
                 None
             }
-            (Write::AdoptLegacy, Some(observed)) => Some(self.take_over_fields(observed).await?),
             (_, observed) => observed,
         };
         // Remove a former owner's labels first: after the apply, the Secret looks like our own.
@@ -361,20 +355,6 @@ impl Job<'_> {
                 Err(Fault::Answered { code, message: message + &plan.replacement_refused(name) })
             }
             Err(fault) => Err(fault),
-        }
-    }
-
-    /// Compatibility with 0.2.0: makes the sync the field manager of a copy from that release, and
-    /// returns the copy.
-    async fn take_over_fields(&self, observed: Rc<Observed>) -> Result<Rc<Observed>, Fault> {
-        let cluster = self.controller.cluster;
-        let Key { namespace, name, .. } = self.key;
-        let secret = cluster.secret(namespace, name).await?;
-        let unchanged =
-            secret.filter(|secret| secret.metadata.resource_version.as_ref() == Some(&observed.version));
-        match unchanged.as_ref().and_then(handover_patch) {
-            Some(patch) => Ok(Rc::new(cluster.patch_secret(namespace, name, patch).await?.into())),
-            None => Ok(observed),
         }
     }
 

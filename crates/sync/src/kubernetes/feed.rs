@@ -1,7 +1,4 @@
 //! Lists and watches one kind of object with `kube`'s watcher.
-//!
-//! If the RBAC role forbids watches, the feed polls instead.
-//! Compatibility with 0.2.0: its role forbids them.
 
 use std::fmt::Debug;
 use std::pin::pin;
@@ -42,17 +39,14 @@ pub(crate) enum Update<T> {
     Deleted(Item<T>),
     /// The objects may be out of date until the next `Listed`.
     Failed(Fault),
-    /// No watch is possible for this reason, and a `Listed` follows every minute.
-    Polling(&'static str),
+    /// Too many watches are open, so a `Listed` follows every minute.
+    Polling,
 }
 
 /// The objects of type `K` that a selector matches, each reduced to a `T`.
 pub(crate) struct Feed<'a, K, T> {
     pub api: &'a dyn Fn() -> Api<K>,
     pub selection: watcher::Config,
-    /// Set if the selector matches one name. If the role forbids listing, the feed gets that object
-    /// by name.
-    pub only: Option<&'a str>,
     pub reduce: fn(K) -> T,
 }
 
@@ -60,7 +54,7 @@ pub(crate) struct Feed<'a, K, T> {
 enum End {
     /// The server has discarded the changes since the listing.
     Expired,
-    Polling(&'static str),
+    Polling,
     Failed(Fault),
 }
 
@@ -80,8 +74,8 @@ where
 
             match end {
                 End::Expired => sleep(delays.next_delay()).await,
-                End::Polling(reason) => {
-                    handle(Update::Polling(reason));
+                End::Polling => {
+                    handle(Update::Polling);
                     delays.reset();
                     sleep(POLL_EVERY).await;
                 }
@@ -105,9 +99,7 @@ where
                 Ok(Some(Ok(Event::InitApply(object)))) => items.push(self.item(object)),
                 Ok(Some(Ok(Event::InitDone))) => break,
                 Ok(Some(Ok(_))) => {}
-                Ok(Some(Err(error))) => {
-                    return self.get_instead(cluster, end_of(cluster, error), handle).await;
-                }
+                Ok(Some(Err(error))) => return end_of(cluster, error),
                 Ok(None) | Err(_) => return End::Failed(cluster.timed_out(PAGE_TIMEOUT)),
             }
         }
@@ -115,10 +107,7 @@ where
         handle(Update::Listed(items));
 
         let Ok(_watching) = cluster.watches.try_acquire() else {
-            return End::Polling(
-                "there are too many namespaces to watch individually. Select them with \
-                 --namespace-selector, or with a wildcard such as --namespaces 'shared:team-*'",
-            );
+            return End::Polling;
         };
         let mut resumed = Instant::now();
         loop {
@@ -130,30 +119,8 @@ where
                 Some(Ok(Event::Apply(object))) => handle(Update::Applied(self.item(object))),
                 Some(Ok(Event::Delete(object))) => handle(Update::Deleted(self.item(object))),
                 Some(Ok(_)) | None => return End::Expired,
-                Some(Err(error)) => {
-                    return match end_of(cluster, error) {
-                        End::Failed(fault) if fault.code() == Some(403) => End::Polling(NO_WATCH),
-                        end => end,
-                    };
-                }
+                Some(Err(error)) => return end_of(cluster, error),
             }
-        }
-    }
-
-    /// If `end` is a forbidden listing, gets the object named in `only` instead.
-    async fn get_instead(&self, cluster: &Cluster, end: End, handle: &impl Fn(Update<T>)) -> End {
-        let is_forbidden = matches!(&end, End::Failed(fault) if fault.code() == Some(403));
-        if !is_forbidden {
-            return end;
-        }
-
-        let Some(name) = self.only else { return end };
-        match cluster.send((self.api)().get(name)).await {
-            Ok(object) => {
-                handle(Update::Listed(vec![self.item(object)]));
-                End::Polling(NO_WATCH)
-            }
-            Err(fault) => End::Failed(fault),
         }
     }
 
@@ -162,9 +129,6 @@ where
         Item { namespace, name: object.name_any(), value: (self.reduce)(object) }
     }
 }
-
-const NO_WATCH: &str =
-    "the RBAC role does not allow watch requests. Apply the ClusterRole from the current sync.yaml";
 
 fn end_of(cluster: &Cluster, error: watcher::Error) -> End {
     let error = match error {

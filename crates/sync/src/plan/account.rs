@@ -110,15 +110,8 @@ impl Plan<'_> {
             None => self.disposition_without_secret(name, expiries.get(name).copied(), facts, now),
         };
 
-        // Compatibility with 0.3.0: it recorded the added names in one annotation for all tenants.
-        // The names of this sync's copies move from there to its own annotation.
         let own_key = self.owner.added_key(self.source);
-        let shared_key = format!("{}.secrets.pi/{}", self.owner.region, self.source);
-        let (moved, shared): (BTreeSet<&str>, BTreeSet<&str>) = account
-            .record(&shared_key)
-            .into_iter()
-            .partition(|name| is_own(name) || facts.deleted.contains(*name));
-        let added = &account.record(&own_key) | &moved;
+        let added = account.record(&own_key);
 
         let listed: Vec<&str> = account.pull_secrets.iter().map(String::as_str).collect();
         let is_kept = self.is_selected && self.keep;
@@ -141,15 +134,14 @@ impl Plan<'_> {
             }
             own.insert(name);
         }
-        if wanted == listed && own == added && expiring == expiries && moved.is_empty() {
+        if wanted == listed && own == added && expiring == expiries {
             return None;
         }
 
         let record = |names: BTreeSet<&str>| (!names.is_empty()).then(|| Vec::from_iter(names).join(","));
         let expiring = Vec::from_iter(expiring.iter().map(|(name, time)| format!("{name}={time}")));
         let expiring = expiring.iter().map(String::as_str).collect();
-        let annotations =
-            json!({own_key: record(own), shared_key: record(shared), expiries_key: record(expiring)});
+        let annotations = json!({own_key: record(own), expiries_key: record(expiring)});
         let references: Vec<Value> = wanted.iter().map(|name| json!({"name": name})).collect();
         Some(json!({
             "metadata": {"resourceVersion": account.version, "annotations": annotations},
@@ -166,7 +158,7 @@ impl Plan<'_> {
     fn disposition(&self, observed: &Observed, facts: &Facts) -> Disposition {
         match self.ownership(observed) {
             _ if !self.may_remove(&observed.name, facts) => Disposition::Stays,
-            Ownership::Own | Ownership::Legacy => Disposition::Stays,
+            Ownership::Own => Disposition::Stays,
             Ownership::OtherSync => Disposition::Released,
             Ownership::User => Disposition::Removed,
         }

@@ -1,17 +1,12 @@
 //! What the sync remembers of a Secret in Kubernetes. `plan` draws the conclusions.
 
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use pi_types::docker_config::{PERSONAL_LOGINS, Summary, are_all_personal, drop_revealing};
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
-use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{CLUSTER, GROUP, LAST_APPLIED, MANAGER, Map, NAMESPACE, Original, PLACE, REGION, TENANT, UID};
+use super::{CLUSTER, GROUP, LAST_APPLIED, Map, NAMESPACE, Original, PLACE, REGION, TENANT, UID};
 
-/// Compatibility with 0.2.0: the field manager that Kubernetes recorded for that release, which
-/// sent no name.
-const MANAGER_OF_0_2: &str = "unknown";
 /// The *marks*: the labels and annotations by which a sync recognizes its copies. They name the
 /// original in Pi, its Raft group, and where in Kubernetes the sync wrote the copy ([`PLACE`]).
 const MARKS: [&str; 7] = [CLUSTER, REGION, TENANT, NAMESPACE, UID, GROUP, PLACE];
@@ -23,16 +18,14 @@ pub(crate) struct Observed {
     pub uid: String,
     pub version: String,
     pub is_pull_secret: bool,
-    /// Whether it has only personal logins. Syncs up to 0.14.0 wrote such copies, and `--keep`
-    /// preserves one whose secret is gone from Pi.
+    /// Whether it has only personal logins.
+    /// Stored data: syncs up to 0.14.0 wrote such copies, and `--keep` preserves one whose secret
+    /// is gone from Pi.
     pub(super) is_personal: bool,
     pub(super) is_immutable: bool,
     /// The Secret has been deleted, and a finalizer still holds it.
     pub(super) is_deleted: bool,
     pub(super) finalizers: Vec<String>,
-    /// Whether `managedFields` names a sync as the writer. A duplicate made with kubectl has the
-    /// marks, but not this entry.
-    pub(super) is_written_by_sync: bool,
     pub(super) labels: Map,
     /// The annotations, except those that `revealing` names.
     pub(super) annotations: Map,
@@ -51,7 +44,6 @@ impl From<Secret> for Observed {
         let mut annotations = metadata.annotations.unwrap_or_default();
         let bytes: &[u8] = payload.as_deref().map_or(&[], Vec::as_slice);
         let revealing = take_revealing(&mut annotations, bytes);
-        let is_of_sync = |entry: &ManagedFieldsEntry| is_of(entry, MANAGER) || is_of(entry, MANAGER_OF_0_2);
 
         let is_personal = annotations.contains_key(PERSONAL_LOGINS)
             && are_all_personal(Summary::of(bytes).registries(), &annotations);
@@ -65,11 +57,6 @@ impl From<Secret> for Observed {
             is_immutable: secret.immutable == Some(true),
             is_deleted: metadata.deletion_timestamp.is_some(),
             finalizers: metadata.finalizers.unwrap_or_default(),
-            is_written_by_sync: metadata
-                .managed_fields
-                .iter()
-                .flatten()
-                .any(|it| is_of_sync(it) && has_uid(it)),
             labels: metadata.labels.unwrap_or_default(),
             annotations,
             revealing,
@@ -136,24 +123,4 @@ impl Observed {
         let parts = parts.iter().filter_map(|(word, label)| Some(format!("{word} {}", self.mark(label)?)));
         parts.collect::<Vec<_>>().join(", ")
     }
-}
-
-/// Compatibility with 0.2.0: a merge patch that gives that release's fields to the sync's field
-/// manager. Otherwise a label would stay on the copy after it is removed in Pi.
-pub(crate) fn handover_patch(secret: &Secret) -> Option<Value> {
-    let mut entries = secret.metadata.managed_fields.clone()?;
-    entries.retain(|entry| !is_of(entry, MANAGER));
-    let legacy = entries.iter_mut().find(|entry| is_of(entry, MANAGER_OF_0_2) && has_uid(entry))?;
-    legacy.manager = Some(MANAGER.to_owned());
-    legacy.operation = Some("Apply".to_owned());
-    Some(json!({"metadata": {"resourceVersion": secret.metadata.resource_version, "managedFields": entries}}))
-}
-
-fn is_of(entry: &ManagedFieldsEntry, manager: &str) -> bool {
-    entry.manager.as_deref() == Some(manager)
-}
-
-fn has_uid(entry: &ManagedFieldsEntry) -> bool {
-    let annotations = entry.fields_v1.as_ref().map(|fields| &fields.0["f:metadata"]["f:annotations"]);
-    annotations.is_some_and(|fields| fields.get(format!("f:{UID}")).is_some())
 }

@@ -21,10 +21,8 @@
 //! password that was replaced in B. They report no restore while the copy records one, so they are
 //! outdated: [`Step::Refuse`].
 
-use super::{Facts, GROUP, Observed, Original, Ownership, Plan, RESTORES};
+use super::{GROUP, Observed, Original, Ownership, Plan, RESTORES};
 
-const LEGACY: &str =
-    "this Secret's tenant is unknown, because an older pi sync (0.2.0) created it without a tenant label";
 const ADOPT: &str = ". Or run `pi sync` with --adopt to overwrite the Secret";
 
 /// What a Secret needs.
@@ -46,8 +44,6 @@ pub(crate) enum Write {
     Update,
     /// Overwrite in place a Secret that was not a copy from this region.
     Adopt,
-    /// Compatibility with 0.2.0: adopt a copy of that release, with its fields.
-    AdoptLegacy,
     /// Delete an immutable Secret and create it again, if a dry run shows that this will succeed.
     Replace,
 }
@@ -58,7 +54,7 @@ impl Write {
         match self {
             Write::Create => "created",
             Write::Update => "updated",
-            Write::Adopt | Write::AdoptLegacy => "adopted",
+            Write::Adopt => "adopted",
             Write::Replace => "replaced",
         }
     }
@@ -71,27 +67,26 @@ enum Source {
     ThisInstallation,
     /// The copy records another Raft group, and the region does not have its secret.
     OtherInstallation,
-    /// Compatibility with 0.3.0: the copy records no group, and none could be inferred.
+    /// The copy records no group, and the region does not have its secret.
     Unknown,
 }
 
 impl Plan<'_> {
-    fn source_of(&self, observed: &Observed, facts: &Facts) -> Source {
+    fn source_of(&self, observed: &Observed) -> Source {
         if self.is_listed(observed) {
             return Source::ThisInstallation;
         }
         match observed.mark(GROUP) {
             Some(group) if group == self.own_group() => Source::ThisInstallation,
             Some(_) => Source::OtherInstallation,
-            None if self.has_inferred_group(observed, facts) => Source::ThisInstallation,
             None => Source::Unknown,
         }
     }
 
     /// The step for a name that the sync [maintains](Self::maintains).
-    pub(crate) fn step(&self, original: &Original, observed: Option<&Observed>, facts: &Facts) -> Step {
+    pub(crate) fn step(&self, original: &Original, observed: Option<&Observed>) -> Step {
         let Some(observed) = observed else { return Step::Write(Write::Create) };
-        let write = match self.right_to_write(original, observed, facts) {
+        let write = match self.right_to_write(original, observed) {
             Ok(write) => write,
             Err(text) => return Step::Leave(text),
         };
@@ -115,11 +110,11 @@ impl Plan<'_> {
     }
 
     /// The step for a Secret whose name Pi does not have, or whose namespace is not selected.
-    pub(crate) fn step_without_original(&self, observed: &Observed, facts: &Facts) -> Step {
+    pub(crate) fn step_without_original(&self, observed: &Observed) -> Step {
         if !self.is_copy(observed) || !self.is_responsible_for(observed) {
             return Step::Nothing;
         }
-        let source = self.source_of(observed, facts);
+        let source = self.source_of(observed);
 
         // With `--keep`, a copy gets a warning only if no restore explains its other installation.
         let is_unexplained = source == Source::OtherInstallation && self.listing.restores == 0;
@@ -130,24 +125,18 @@ impl Plan<'_> {
             return Step::Leave(self.held_by_finalizer(observed, "was deleted, but still has its password"));
         }
 
-        match (source, self.ownership(observed)) {
-            (Source::ThisInstallation, _) if self.is_from_later_restore(observed) => {
+        match source {
+            Source::ThisInstallation if self.is_from_later_restore(observed) => {
                 Step::Refuse(self.outdated_nodes(observed))
             }
-            (Source::ThisInstallation, _) => Step::Delete,
-            (_, Ownership::Legacy) => Step::Leave(self.unknown_tenant(observed)),
-            _ => Step::Leave(self.unknown_to_region(observed)),
+            Source::ThisInstallation => Step::Delete,
+            Source::OtherInstallation | Source::Unknown => Step::Leave(self.unknown_to_region(observed)),
         }
     }
 
     /// How the sync may overwrite a Secret that has the name of a secret in Pi, or why it may not.
-    fn right_to_write(
-        &self,
-        original: &Original,
-        observed: &Observed,
-        facts: &Facts,
-    ) -> Result<Write, String> {
-        let is_known = self.source_of(observed, facts) == Source::ThisInstallation;
+    fn right_to_write(&self, original: &Original, observed: &Observed) -> Result<Write, String> {
+        let is_known = self.source_of(observed) == Source::ThisInstallation;
         let (what, alternative) = match self.ownership(observed) {
             _ if !observed.is_pull_secret => ("this Secret is not an image pull secret".to_owned(), ""),
             Ownership::Own if is_known => return Ok(Write::Update),
@@ -160,10 +149,6 @@ impl Plan<'_> {
                 return Ok(Write::Adopt);
             }
             Ownership::Own => return Err(self.unknown_to_region(observed) + ADOPT),
-            Ownership::Legacy if self.adopt || is_known => {
-                return Ok(Write::AdoptLegacy);
-            }
-            Ownership::Legacy => (LEGACY.to_owned(), ADOPT),
             Ownership::User if self.adopt => return Ok(Write::Adopt),
             Ownership::User => ("this Secret was not created by pi sync".to_owned(), ADOPT),
             Ownership::OtherSync => (format!("this Secret was synced from {}", observed.origin()), ""),
@@ -182,7 +167,7 @@ impl Plan<'_> {
     }
 
     /// How often this region had been restored when it wrote a copy.
-    pub(super) fn restores_of(&self, observed: &Observed) -> u64 {
+    fn restores_of(&self, observed: &Observed) -> u64 {
         let count = observed.annotation(RESTORES).split_once(':').filter(|(of, _)| *of == self.owner.region);
         count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
     }
@@ -191,14 +176,6 @@ impl Plan<'_> {
     /// before a restore can still form a majority, so their reads are linearizable and yet old.
     fn is_from_later_restore(&self, observed: &Observed) -> bool {
         self.restores_of(observed) > self.listing.restores
-    }
-
-    fn unknown_tenant(&self, observed: &Observed) -> String {
-        format!(
-            "{LEGACY}. Pi has no matching secret. pi sync does not delete Secrets of unknown tenants. To \
-             delete the Secret yourself: `{}`",
-            self.delete_command(&observed.name)
-        )
     }
 
     fn unknown_to_region(&self, observed: &Observed) -> String {

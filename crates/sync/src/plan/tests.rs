@@ -8,7 +8,6 @@ use pi_types::docker_config::{Logins, PERSONAL_LOGINS};
 
 use super::*;
 
-const LEGACY_RECORD: &str = "us.secrets.pi/prod";
 const RECORD: &str = "acme.us.pi.secrets.pi/prod";
 const EXPIRIES: &str = "expires.acme.us.pi.secrets.pi/prod";
 const NOW: i64 = 1_000;
@@ -81,31 +80,27 @@ fn original(plan: Plan<'_>, name: &str, password: &str) -> Original {
 /// A copy with the password `old-password`, as Kubernetes has stored it after `edit`.
 fn edited(plan: Plan<'_>, name: &str, edit: impl FnOnce(&mut Value)) -> Observed {
     let mut object = plan.copy(&original(plan, name, "old-password"), None);
-    let fields = json!({"f:metadata": {"f:annotations": {format!("f:{UID}"): {}}}});
-    object["metadata"]["managedFields"] = json!([{"manager": MANAGER, "fieldsV1": fields}]);
     edit(&mut object);
     serde_json::from_value::<Secret>(object).unwrap().into()
 }
 
-/// The step for the first of a namespace's Secrets, if Pi's secrets have this password.
-fn step_with(plan: Plan<'_>, password: &str, secrets: &[&Observed], facts: &mut Facts) -> Step {
-    let observed = secrets[0];
-    plan.infer_group(observed, secrets.iter().copied(), facts);
+/// The step for a Secret, if Pi's secrets have this password.
+fn step_with(plan: Plan<'_>, password: &str, observed: &Observed) -> Step {
     if plan.maintains(&observed.name, Some(observed)) {
-        plan.step(&original(plan, &observed.name, password), Some(observed), facts)
+        plan.step(&original(plan, &observed.name, password), Some(observed))
     } else {
-        plan.step_without_original(observed, facts)
+        plan.step_without_original(observed)
     }
 }
 
-/// The step if Pi has another password than the copies.
-fn step(plan: Plan<'_>, secrets: &[&Observed]) -> Step {
-    step_with(plan, "new-password", secrets, &mut Facts::default())
+/// The step if Pi has another password than the copy.
+fn step(plan: Plan<'_>, observed: &Observed) -> Step {
+    step_with(plan, "new-password", observed)
 }
 
 /// The step if Pi has the copy's password.
 fn step_if_equal(plan: Plan<'_>, observed: &Observed) -> Step {
-    step_with(plan, "old-password", &[observed], &mut Facts::default())
+    step_with(plan, "old-password", observed)
 }
 
 #[track_caller]
@@ -119,7 +114,7 @@ fn a_copy_is_current_until_its_payload_or_a_field_of_the_sync_differs() {
     let mut copy = region.copy("a");
     copy.labels.insert("theirs".to_owned(), "1".to_owned());
     assert_eq!(step_if_equal(region.plan(), &copy), Step::Nothing);
-    assert_eq!(step(region.plan(), &[&copy]), Step::Write(Write::Update));
+    assert_eq!(step(region.plan(), &copy), Step::Write(Write::Update));
 
     copy.labels.remove("team");
     assert_eq!(step_if_equal(region.plan(), &copy), Step::Write(Write::Update));
@@ -133,14 +128,14 @@ fn a_secret_of_another_owner_is_neither_overwritten_nor_deleted() {
         let mut other = region.copy("a");
         other.labels.insert(label.to_owned(), "other".to_owned());
         other.inherit_marks(&region.copy("a"));
-        assert_left(step(Plan { adopt: true, ..region.plan() }, &[&other]), "was synced from");
-        assert_eq!(step(empty.plan(), &[&other]), Step::Nothing, "{label}");
+        assert_left(step(Plan { adopt: true, ..region.plan() }, &other), "was synced from");
+        assert_eq!(step(empty.plan(), &other), Step::Nothing, "{label}");
     }
 
     let manual = edited(region.plan(), "a", |it| it["metadata"] = json!({"name": "a"}));
-    assert_left(step(region.plan(), &[&manual]), "not created by pi sync");
-    assert_eq!(step(Plan { adopt: true, ..region.plan() }, &[&manual]), Step::Write(Write::Adopt));
-    assert_eq!(step(Plan { adopt: true, ..empty.plan() }, &[&manual]), Step::Nothing);
+    assert_left(step(region.plan(), &manual), "not created by pi sync");
+    assert_eq!(step(Plan { adopt: true, ..region.plan() }, &manual), Step::Write(Write::Adopt));
+    assert_eq!(step(Plan { adopt: true, ..empty.plan() }, &manual), Step::Nothing);
 }
 
 #[test]
@@ -150,23 +145,23 @@ fn a_copy_without_its_marks_stays_owned_but_a_new_secret_of_that_name_does_not()
 
     let mut stripped = bare.clone();
     stripped.inherit_marks(&region.copy("a"));
-    assert_eq!(step(region.plan(), &[&stripped]), Step::Write(Write::Update));
+    assert_eq!(step(region.plan(), &stripped), Step::Write(Write::Update));
 
     let mut replaced = bare;
     replaced.uid = "other".to_owned();
     replaced.inherit_marks(&region.copy("a"));
-    assert_left(step(region.plan(), &[&replaced]), "not created by pi sync");
+    assert_left(step(region.plan(), &replaced), "not created by pi sync");
 }
 
 #[test]
 fn a_copy_is_deleted_only_by_the_group_that_had_its_secret() {
     let copy = first().copy("a");
-    assert_eq!(step(region("g1", &[]).plan(), &[&copy]), Step::Delete);
-    assert_eq!(step(Plan { keep: true, ..region("g1", &[]).plan() }, &[&copy]), Step::Nothing);
+    assert_eq!(step(region("g1", &[]).plan(), &copy), Step::Delete);
+    assert_eq!(step(Plan { keep: true, ..region("g1", &[]).plan() }, &copy), Step::Nothing);
 
     let formed_again = region("g2", &[("c", "u3")]);
     for (keep, adopt) in [(false, false), (true, false), (false, true)] {
-        let step = step(Plan { keep, adopt, ..formed_again.plan() }, &[&copy, &formed_again.copy("c")]);
+        let step = step(Plan { keep, adopt, ..formed_again.plan() }, &copy);
         assert_left(step.clone(), "this copy is from another installation");
         assert_left(step, "| pi secret create a --from-file - -n prod -r us`");
     }
@@ -175,23 +170,23 @@ fn a_copy_is_deleted_only_by_the_group_that_had_its_secret() {
 #[test]
 fn another_installation_overwrites_a_copy_only_with_adopt_or_with_the_same_payload() {
     let (copy, formed_again) = (first().copy("a"), region("g2", &[("a", "u9")]));
-    assert_left(step(formed_again.plan(), &[&copy]), "pi secret update a");
-    assert_eq!(step(Plan { adopt: true, ..formed_again.plan() }, &[&copy]), Step::Write(Write::Adopt));
+    assert_left(step(formed_again.plan(), &copy), "pi secret update a");
+    assert_eq!(step(Plan { adopt: true, ..formed_again.plan() }, &copy), Step::Write(Write::Adopt));
     assert_eq!(step_if_equal(formed_again.plan(), &copy), Step::Write(Write::Adopt));
 
     // The same group has deleted the secret and created it again.
-    assert_eq!(step(region("g1", &[("a", "u9")]).plan(), &[&copy]), Step::Write(Write::Update));
+    assert_eq!(step(region("g1", &[("a", "u9")]).plan(), &copy), Step::Write(Write::Update));
 }
 
 #[test]
 fn a_restored_region_overwrites_its_copies_and_keeps_those_that_the_backup_lacks() {
     let restored = region("g2", &[("a", "u1")]).restored(1);
     for [a, b] in [["a", "b"].map(|it| first().copy(it)), ["a", "b"].map(|it| first().older_copy(it))] {
-        assert_eq!(step(restored.plan(), &[&a, &b]), Step::Write(Write::Update));
-        assert_left(step(restored.plan(), &[&b, &a]), "It was kept");
-        assert_eq!(step(Plan { keep: true, ..restored.plan() }, &[&b, &a]), Step::Nothing);
+        assert_eq!(step(restored.plan(), &a), Step::Write(Write::Update));
+        assert_left(step(restored.plan(), &b), "It was kept");
+        assert_eq!(step(Plan { keep: true, ..restored.plan() }, &b), Step::Nothing);
     }
-    assert_eq!(step(region("g2", &[]).restored(1).plan(), &[&restored.copy("a")]), Step::Delete);
+    assert_eq!(step(region("g2", &[]).restored(1).plan(), &restored.copy("a")), Step::Delete);
 }
 
 #[test]
@@ -199,52 +194,38 @@ fn nodes_from_before_a_restore_change_no_copy() {
     let copy = region("g2", &[("a", "u1")]).restored(1).copy("a");
     let outdated = first();
     for plan in [outdated.plan(), Plan { adopt: true, ..outdated.plan() }] {
-        assert!(matches!(step(plan, &[&copy]), Step::Refuse(text) if text.contains("outdated nodes")));
+        assert!(matches!(step(plan, &copy), Step::Refuse(text) if text.contains("outdated nodes")));
     }
     let other_uid = region("g1", &[("a", "u0")]);
-    assert!(matches!(step(Plan { adopt: true, ..other_uid.plan() }, &[&copy]), Step::Refuse(_)));
+    assert!(matches!(step(Plan { adopt: true, ..other_uid.plan() }, &copy), Step::Refuse(_)));
 }
 
 #[test]
 fn an_empty_installation_keeps_the_copies_of_a_restored_region() {
     let mut copy = region("g2", &[("a", "u1")]).restored(1).copy("a");
-    assert_left(step(region("g3", &[]).plan(), &[&copy]), "this copy is from another installation");
+    assert_left(step(region("g3", &[]).plan(), &copy), "this copy is from another installation");
     assert_eq!(step_if_equal(region("g3", &[("a", "u9")]).plan(), &copy), Step::Write(Write::Adopt));
 
     copy.annotations.remove(RESTORES);
-    assert_left(step(region("g3", &[]).plan(), &[&copy]), "this copy is from another installation");
+    assert_left(step(region("g3", &[]).plan(), &copy), "this copy is from another installation");
 }
 
 #[test]
-fn a_copy_of_an_older_sync_is_deleted_only_if_the_region_has_the_secret_of_another_such_copy() {
-    let [a, b] = ["a", "b"].map(|it| first().older_copy(it));
+fn a_copy_that_records_no_installation_is_never_deleted() {
     let without_a = region("g1", &[("b", "u2")]);
-    let mut facts = Facts::default();
-    assert_eq!(step_with(without_a.plan(), "", &[&a, &b], &mut facts), Step::Delete);
-    // The witness has been written since.
-    assert_eq!(step_with(without_a.plan(), "", &[&a, &without_a.copy("b")], &mut facts), Step::Delete);
-
-    // Neither those facts, nor a known name, nor a new copy proves anything for a new installation.
-    let formed_again = region("g2", &[("b", "u8"), ("c", "u9")]);
-    let c = formed_again.copy("c");
-    for secrets in [[&a, &b, &c], [&b, &a, &c]] {
-        let step = step_with(formed_again.plan(), "new-password", &secrets, &mut facts);
-        assert_left(step, "does not record its installation");
-    }
+    assert_left(step(without_a.plan(), &first().older_copy("a")), "does not record its installation");
 }
 
 #[test]
-fn a_copy_of_release_0_2_needs_a_witness_of_that_release() {
-    let [a, b] = ["a", "b"].map(|name| {
-        let mut copy = first().older_copy(name);
-        copy.labels.retain(|key, _| key == REGION || key == NAMESPACE);
-        copy
-    });
-    let without_a = region("g1", &[("b", "u2")]);
-    assert_eq!(step(without_a.plan(), &[&b]), Step::Write(Write::AdoptLegacy));
-    assert_eq!(step(without_a.plan(), &[&a, &b]), Step::Delete);
-    assert_left(step(without_a.plan(), &[&a, &first().older_copy("b")]), "tenant is unknown");
-    assert_left(step_if_equal(region("g1", &[("a", "u9")]).plan(), &a), "tenant is unknown");
+fn a_copy_without_a_tenant_is_updated_only_if_the_region_has_its_uid() {
+    let mut copy = first().older_copy("a");
+    copy.labels.retain(|key, _| key == REGION || key == NAMESPACE);
+    assert_eq!(step(first().plan(), &copy), Step::Write(Write::Update));
+    assert_left(step(region("g1", &[("a", "u9")]).plan(), &copy), "--adopt");
+
+    let empty = region("g1", &[]);
+    assert_eq!(step(empty.plan(), &copy), Step::Nothing);
+    assert!(empty.plan().warning(&Step::Nothing, None, None, Some(&copy)).unwrap().contains("lacks a label"));
 }
 
 #[test]
@@ -252,10 +233,10 @@ fn a_copy_that_was_handed_over_to_another_region_is_overwritten_but_not_deleted(
     let copy = edited(first().restored(1).plan(), "a", |it| it["metadata"]["labels"][REGION] = json!("eu"));
     let mut eu = region("g2", &[("a", "u9")]);
     eu.owner.region = "eu".to_owned();
-    assert_eq!(step(eu.plan(), &[&copy]), Step::Write(Write::Adopt));
+    assert_eq!(step(eu.plan(), &copy), Step::Write(Write::Adopt));
 
     eu.listing.uids.clear();
-    assert_left(step(eu.plan(), &[&copy]), "this copy is from region us");
+    assert_left(step(eu.plan(), &copy), "this copy is from region us");
 }
 
 #[test]
@@ -263,21 +244,20 @@ fn a_users_duplicate_of_a_copy_stays() {
     let (region, without_a) = (first(), region("g1", &[("b", "u2")]));
     let mut duplicate = region.copy("a");
     duplicate.name = "chart".to_owned();
-    assert_eq!(step(region.plan(), &[&duplicate]), Step::Nothing);
-    assert_eq!(step(without_a.plan(), &[&duplicate]), Step::Nothing);
+    assert_eq!(step(region.plan(), &duplicate), Step::Nothing);
+    assert_eq!(step(without_a.plan(), &duplicate), Step::Nothing);
     duplicate.name = "b".to_owned();
-    assert_left(step(region.plan(), &[&duplicate]), "not created by pi sync");
+    assert_left(step(region.plan(), &duplicate), "not created by pi sync");
 
     let mut older = region.older_copy("a");
     older.name = "chart".to_owned();
-    assert_eq!(step(region.plan(), &[&older, &region.older_copy("b")]), Step::Nothing);
-    older.is_written_by_sync = false;
-    assert_left(step(without_a.plan(), &[&older, &region.older_copy("b")]), "It was kept");
+    assert_eq!(step(region.plan(), &older), Step::Nothing);
+    assert_left(step(without_a.plan(), &older), "It was kept");
 
     // In another namespace, which the selector does not match.
     let selecting = Plan { selector: Some("a=1"), ..region.plan() };
     let copy = edited(selecting, "a", |_| {});
-    assert_eq!(step(Plan { is_selected: false, namespace: "other", ..selecting }, &[&copy]), Step::Nothing);
+    assert_eq!(step(Plan { is_selected: false, namespace: "other", ..selecting }, &copy), Step::Nothing);
 }
 
 #[test]
@@ -285,10 +265,10 @@ fn a_namespace_that_loses_its_label_loses_only_copies_that_this_selector_caused(
     let (region, formed_again) = (first(), region("g2", &[]));
     let [one, two] = ["a=1", "b=2"].map(|it| Plan { selector: Some(it), ..region.plan() });
     let copy = edited(one, "a", |_| {});
-    assert_eq!(step(Plan { is_selected: false, ..one }, &[&copy]), Step::Delete);
-    assert_eq!(step(Plan { is_selected: false, ..two }, &[&copy]), Step::Nothing);
+    assert_eq!(step(Plan { is_selected: false, ..one }, &copy), Step::Delete);
+    assert_eq!(step(Plan { is_selected: false, ..two }, &copy), Step::Nothing);
     let unknown = Plan { is_selected: false, listing: &formed_again.listing, ..one };
-    assert_left(step(unknown, &[&copy]), "another installation");
+    assert_left(step(unknown, &copy), "another installation");
 
     // Two syncs with different selectors agree on a copy.
     let both = edited(two, "a", |it| *it = two.copy(&original(two, "a", "old-password"), Some(&copy)));
@@ -301,17 +281,17 @@ fn an_immutable_copy_is_replaced_only_for_a_new_payload_and_without_a_finalizer(
     let mut copy = region.older_copy("a");
     copy.is_immutable = true;
     assert_eq!(step_if_equal(region.plan(), &copy), Step::Write(Write::Update));
-    assert_eq!(step(region.plan(), &[&copy]), Step::Write(Write::Replace));
+    assert_eq!(step(region.plan(), &copy), Step::Write(Write::Replace));
 
     copy.finalizers = vec!["example.test/keep".to_owned()];
-    assert_left(step(region.plan(), &[&copy]), "the finalizers example.test/keep");
+    assert_left(step(region.plan(), &copy), "the finalizers example.test/keep");
 }
 
 #[test]
 fn a_deleted_copy_that_a_finalizer_holds_is_reported() {
     let mut copy = first().copy("a");
     (copy.is_deleted, copy.finalizers) = (true, vec!["example.test/keep".to_owned()]);
-    assert_left(step(region("g1", &[]).plan(), &[&copy]), "still has its password");
+    assert_left(step(region("g1", &[]).plan(), &copy), "still has its password");
 }
 
 #[test]
@@ -396,16 +376,16 @@ fn nothing_to_copy_is_a_warning() {
     assert!(line.starts_with("Warning: web: ") && line.contains("nothing to copy in Pi's namespace prod"));
 }
 
-/// The list, the own record and the shared record of an account after its patch, if there is one.
+/// The list and the record of an account after its patch, if there is one.
 fn patched(
     plan: Plan<'_>,
-    before: [&str; 3],
+    before: [&str; 2],
     secrets: &[&Observed],
     deleted: &[&str],
-) -> Option<[String; 3]> {
-    let [listed, own, shared] = before;
+) -> Option<[String; 2]> {
+    let [listed, own] = before;
     let account = json!({
-        "metadata": {"annotations": {RECORD: own, LEGACY_RECORD: shared}},
+        "metadata": {"annotations": {RECORD: own}},
         "imagePullSecrets": listed.split_terminator(',').map(|name| json!({"name": name})).collect::<Value>(),
     });
     let account = serde_json::from_value::<ServiceAccount>(account).unwrap().into();
@@ -414,22 +394,22 @@ fn patched(
     let patch = plan.account_patch(&account, secrets.iter().copied(), &facts, NOW)?;
     let names = patch["imagePullSecrets"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
     let record = |key: &str| patch["metadata"]["annotations"][key].as_str().unwrap_or_default().to_owned();
-    Some([names.collect::<Vec<_>>().join(","), record(RECORD), record(LEGACY_RECORD)])
+    Some([names.collect::<Vec<_>>().join(","), record(RECORD)])
 }
 
 #[test]
 fn a_service_account_loses_only_names_that_the_sync_added() {
     let (region, empty) = (first(), region("g1", &[]));
     let (plan, a, b) = (region.plan(), region.copy("a"), region.copy("b"));
-    assert_eq!(patched(plan, ["x", "", ""], &[&a, &b], &[]).unwrap(), ["x,a,b", "a,b", ""]);
-    assert_eq!(patched(plan, ["x,a,b", "a,b", ""], &[&a], &[]), None);
+    assert_eq!(patched(plan, ["x", ""], &[&a, &b], &[]).unwrap(), ["x,a,b", "a,b"]);
+    assert_eq!(patched(plan, ["x,a,b", "a,b"], &[&a], &[]), None);
     let theirs = edited(plan, "a", |it| it["metadata"] = json!({"name": "a"}));
-    assert_eq!(patched(empty.plan(), ["x,a,b", "a,b", ""], &[&theirs, &b], &[]).unwrap(), ["x,b", "b", ""]);
+    assert_eq!(patched(empty.plan(), ["x,a,b", "a,b"], &[&theirs, &b], &[]).unwrap(), ["x,b", "b"]);
     // An entry that the sync did not add is never removed.
-    assert_eq!(patched(plan, ["a", "", ""], &[&a], &[]), None);
-    assert_eq!(patched(empty.plan(), ["a", "", ""], &[], &["a"]), None);
+    assert_eq!(patched(plan, ["a", ""], &[&a], &[]), None);
+    assert_eq!(patched(empty.plan(), ["a", ""], &[], &["a"]), None);
     // An entry that another client removed is restored.
-    assert_eq!(patched(plan, ["", "a", ""], &[&a], &[]).unwrap(), ["a", "a", ""]);
+    assert_eq!(patched(plan, ["", "a"], &[&a], &[]).unwrap(), ["a", "a"]);
 }
 
 #[test]
@@ -437,20 +417,16 @@ fn the_names_of_other_tenants_stay_in_a_service_account() {
     let (region, empty) = (first(), region("g1", &[]));
     let mut theirs = region.copy("b");
     theirs.labels.insert(TENANT.to_owned(), "other".to_owned());
-    assert_eq!(patched(empty.plan(), ["b,c", "", "b,c"], &[&theirs], &[]), None);
-    assert_eq!(patched(empty.plan(), ["b", "b", ""], &[&theirs], &[]).unwrap(), ["b", "", ""]);
-
-    // Own names leave the record that older releases shared.
-    let after = patched(region.plan(), ["a,c,gone", "", "a,c,gone"], &[&region.copy("a")], &["gone"]);
-    assert_eq!(after.unwrap(), ["a,c,gone", "a,gone", "c"]);
+    assert_eq!(patched(empty.plan(), ["b,c", ""], &[&theirs], &[]), None);
+    assert_eq!(patched(empty.plan(), ["b", "b"], &[&theirs], &[]).unwrap(), ["b", ""]);
 }
 
 #[test]
 fn outside_its_selection_a_sync_removes_only_the_names_of_copies_that_it_deleted() {
     let region = first();
     let plan = Plan { selector: Some("a=1"), is_selected: false, ..region.plan() };
-    assert_eq!(patched(plan, ["a,b", "a", "b"], &[&region.copy("b")], &[]), None);
-    assert_eq!(patched(plan, ["a,b", "a,b", ""], &[], &["a"]).unwrap(), ["b", "b", ""]);
+    assert_eq!(patched(plan, ["a,b", "a"], &[&region.copy("b")], &[]), None);
+    assert_eq!(patched(plan, ["a,b", "a,b"], &[], &["a"]).unwrap(), ["b", "b"]);
 }
 
 /// An account to which the sync has added the name `a`.
@@ -553,7 +529,7 @@ fn without_a_rule_only_the_syncs_own_copy_from_this_installation_is_deleted() {
     let own = Identity::new("account", "KEY");
     let copy = edited(Plan { identity: Some(&own), ..region.plan() }, "a", |_| {});
     let without_rule = |region: &Region, identity: &Identity, copy: &Observed| {
-        step(Plan { identity: Some(identity), has_rule: false, is_selected: false, ..region.plan() }, &[copy])
+        step(Plan { identity: Some(identity), has_rule: false, is_selected: false, ..region.plan() }, copy)
     };
 
     assert_eq!(own.source_of(&region.owner, "web", &copy), Some("prod"));

@@ -11,7 +11,7 @@ use super::{Observed, Original, Owner, Ownership, Plan, REGION, Step, TENANT};
 impl Owner {
     /// The warning for a Secret that the sync does not update, if it is a copy of this tenant.
     pub(crate) fn left_behind(&self, namespace: &str, observed: &Observed, cause: &str) -> Option<String> {
-        // Compatibility with 0.2.0: it recorded no tenant.
+        // Stored data: a copy of 0.2.0 records no tenant, and must not go unnoticed.
         let is_of_tenant = observed.mark(TENANT).is_none_or(|tenant| tenant == self.tenant);
         (observed.mark(REGION).is_some() && is_of_tenant).then(|| {
             format!(
@@ -45,7 +45,7 @@ impl Plan<'_> {
     fn why_not_updated(&self, observed: &Observed) -> String {
         match self.ownership(observed) {
             Ownership::OtherSync => format!("it was synced from {}", observed.origin()),
-            Ownership::User => "it is a duplicate of another copy".to_owned(),
+            Ownership::User => "it is a duplicate of another copy, or lacks a label of the sync".to_owned(),
             _ if !self.is_selected => "its namespace does not match --namespace-selector".to_owned(),
             _ => "its secret is not in Pi, and --keep is set".to_owned(),
         }

@@ -37,8 +37,6 @@ pub(super) struct Reader {
 /// The result of one read.
 pub(super) struct Reading {
     started: Instant,
-    revision: u64,
-    uids: BTreeSet<String>,
     /// The namespaces that have secrets.
     views: BTreeMap<String, Rc<View>>,
     /// The view of every other namespace.
@@ -147,19 +145,17 @@ impl Reader {
             request.page_token = page.next_page_token;
         }
 
-        let uids = all.secrets.iter().map(|secret| secret.uid.clone()).collect();
         if all.group_id.is_empty() {
-            all.group_id = match before.filter(|it| it.revision == all.revision && it.uids == uids) {
-                Some(same) => same.group().to_owned(),
-                None => region.group_from_watch(&client, &self.scope, &uids).await?,
-            };
+            return Err(
+                "the region reports no id of its Raft group. Check its release: `pi version`".to_owned()
+            );
         }
-        Ok(Reading::new(started, all, uids, before))
+        Ok(Reading::new(started, all, before))
     }
 }
 
 impl Reading {
-    fn new(started: Instant, all: ListResponse, uids: BTreeSet<String>, before: Option<&Reading>) -> Reading {
+    fn new(started: Instant, all: ListResponse, before: Option<&Reading>) -> Reading {
         let ListResponse { secrets, revision, group_id: group, .. } = all;
         let listing = Listing { group, restores: revision >> REVISION_BITS_PER_GROUP, ..Listing::default() };
         let empty = || View { listing: listing.clone(), ..View::default() };
@@ -171,7 +167,7 @@ impl Reading {
         }
 
         let views = views.into_iter().map(|(namespace, view)| (namespace, Rc::new(view))).collect();
-        Reading { started, revision, uids, views, empty: Rc::new(empty()) }
+        Reading { started, views, empty: Rc::new(empty()) }
     }
 
     pub(super) fn view(&self, namespace: &str) -> Rc<View> {

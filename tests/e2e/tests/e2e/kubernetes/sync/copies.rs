@@ -1,11 +1,11 @@
 //! Which Secrets and fields `pi sync` writes, repairs, adopts and leaves alone.
 
 use pi_client::{CallOptions, secrets};
-use pi_e2e::request::{create, store};
-use pi_e2e::{ControlPlane, Exit, US, eventually, payload, shared, tenant};
+use pi_e2e::request::create;
+use pi_e2e::{Exit, US, eventually, payload, shared, tenant};
 use serde_json::json;
 
-use super::fixture::{RBAC, Site, account_path, data, end, secret_path};
+use super::fixture::{Site, account_path, data, end, secret_path};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_follow_pi_and_keep_the_fields_of_other_controllers() {
@@ -142,65 +142,6 @@ async fn secrets_of_others_stay_unless_they_are_deleted_or_adopted() {
     sync.await_logged("in sync with us-central1 (0 secrets)").await;
     end(sync).await;
     assert_eq!(site.writes(), writes, "{:#?}", site.requests());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_installation_of_release_0_2_keeps_its_role_and_its_copies() {
-    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
-    let cluster = shared().await.unwrap();
-    let site = Site::without_bindings(&cluster, kube).await;
-    let prod = site.plain_namespace("prod", &[]).await;
-    let rules = json!([
-        {"apiGroups": [""], "resources": ["secrets"], "verbs": ["list", "create", "patch", "delete"]},
-        {"apiGroups": [""], "resources": ["serviceaccounts"], "resourceNames": ["default"], "verbs": ["get", "patch"]},
-    ]);
-    let role = json!({"metadata": {"name": site.name}, "rules": rules});
-    site.kube.post(&format!("{RBAC}/clusterroles"), &role).await.unwrap();
-    site.grant(&site.name, Some(&prod)).await;
-
-    // The objects as that release wrote them. Meanwhile, `gone` was deleted in Pi.
-    let uid = site.create("regcred", "first").await.uid;
-    for (name, uid) in [("regcred", uid.as_str()), ("gone", "another-uid")] {
-        let metadata = json!({
-            "name": name,
-            "labels": {"secrets.pi/region": US, "secrets.pi/namespace": "default", "team": "web"},
-            "annotations": {"secrets.pi/uid": uid, "secrets.pi/generation": "1", "secrets.pi/revision": "5"},
-        });
-        site.put_secret(&prod, metadata, "first").await;
-    }
-    let account = json!({
-        "metadata": {"annotations": {"us-central1.secrets.pi/default": "gone,regcred"}},
-        "imagePullSecrets": [{"name": "gone"}, {"name": "regcred"}],
-    });
-    site.kube.patch(&account_path(&prod), &account).await.unwrap();
-    let before = site.secret(&prod, "regcred").await.unwrap();
-
-    // Another tenant has one of the two names.
-    let other = tenant("other");
-    site.create_credential("other", &other).await;
-    store(&cluster.client(&other, US).await.unwrap(), "regcred", payload("theirs")).await;
-    let sync = site.sync_with("other", &[&prod], &["--service-accounts=default"]);
-    sync.await_logged("in sync with us-central1 (0 secrets)").await;
-    end(sync).await;
-    assert_eq!(site.writes(), 0, "another tenant must not change them: {:#?}", site.requests());
-
-    let sync = site.sync(&[&prod], &["--service-accounts=default"]);
-    sync.await_logged("secret/regcred adopted").await;
-    sync.await_logged("once a minute").await;
-    site.await_gone(&prod, "gone").await;
-    site.update("regcred", "second").await;
-    let after = site.await_copy(&prod, "regcred", "second").await;
-    assert_eq!(after["metadata"]["uid"], before["metadata"]["uid"]);
-    assert_eq!(after["metadata"]["labels"].get("team"), None);
-
-    // Without a watch, the sync learns of these changes from its conflicts.
-    site.kube.delete(&secret_path(&prod, "regcred")).await.unwrap();
-    site.kube.patch(&account_path(&prod), &json!({"metadata": {"labels": {"a": "b"}}})).await.unwrap();
-    site.update("regcred", "third").await;
-    site.create("new", "first").await;
-    site.await_copy(&prod, "regcred", "third").await;
-    site.await_pull_secrets(&prod, &["gone", "new", "regcred"]).await;
-    end(sync).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
