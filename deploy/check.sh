@@ -66,14 +66,10 @@ check_kubernetes() {
             { python3 -m venv "$kept" && timeout 180 "$python" -m pip install --quiet --no-compile kubernetes-validate PyYAML; } >/dev/null 2>&1 ||
             { echo "SKIPPED $part: kubernetes-validate is not installed, and PyPI is unreachable"; return; }
     fi
-    "$python" "$here/kubernetes/validate.py" "$here"/kubernetes/*.yaml "$here"/kubernetes/once/*.yaml || fail "see above"
-    if command -v kubectl >/dev/null; then
-        kubectl kustomize "$here/kubernetes" >"$work/built.yaml" || fail "kubectl kustomize failed"
-        "$python" "$here/kubernetes/validate.py" "$work/built.yaml" || fail "see above"
-    fi
-    if engine; then
-        PI_BIN_DIR=$programs PYTHON=$python sh "$here/kubernetes/check.sh" "$work/kubernetes" || fail "see above"
-    fi
+    mkdir "$work/maps"
+    "$python" "$here/kubernetes/validate.py" --write-config-maps "$work/maps" "$here"/kubernetes/*.yaml || fail "see above"
+    PI_KUBELET_NODE_NAME=m1 "$programs/pi-kubelet" --config "$work/maps/pi-kubelet/pi-kubelet.toml" --dump-config >/dev/null ||
+        fail "see above"
     echo "ok $part"
 }
 

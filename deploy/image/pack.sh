@@ -11,7 +11,7 @@
 #
 # Usage: pack.sh DIRECTORY_OF_PROGRAMS… IMAGE TAG ARCHIVE     (one directory for each architecture)
 #   pi-secrets         `pi` and the servers, without a shell. It runs as user 65532 ("nonroot")
-#   pi-secrets-setup   the same with a shell, as root, for Compose and deploy/kubernetes
+#   pi-secrets-setup   the same with a shell, as root, for Compose
 set -eu
 
 [ $# -ge 4 ] || { echo "usage: pack.sh DIRECTORY_OF_PROGRAMS… IMAGE TAG ARCHIVE" >&2; exit 2; }

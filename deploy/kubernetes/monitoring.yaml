@@ -1,4 +1,4 @@
-# For the Prometheus Operator; needs the Secret pi-scraper (README.md). Pods that are not ready
+# For the Prometheus Operator; needs the chart's Secret pi-scraper. Pods that are not ready
 # are scraped, too. Add the labels that the podMonitorSelector of your Prometheus requires.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

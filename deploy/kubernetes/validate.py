@@ -66,8 +66,8 @@ def main() -> int:
         with open(path, encoding="utf-8") as file:
             for document in yaml.load_all(file, Loader):
                 documents.append(document)
-                # Kubernetes' schemas lack the kinds of Kustomize and the Prometheus Operator.
-                if document["kind"] in ("Kustomization", "PodMonitor"):
+                # Kubernetes' schemas lack the kinds of the Prometheus Operator.
+                if document["kind"] == "PodMonitor":
                     continue
                 try:
                     kubernetes_validate.validate(document, kubernetes_validate.latest_version(), strict=True)

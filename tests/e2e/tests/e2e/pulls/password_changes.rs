@@ -30,15 +30,6 @@ fn job_arguments(secret: &str, options: &str) -> Vec<String> {
     line.replace("%i", secret).replace("$OPTIONS", options).split_whitespace().map(str::to_owned).collect()
 }
 
-#[test]
-fn the_cron_job_runs_the_same_command_as_the_unit() {
-    let args = format!("args: [{}]\n", job_arguments("$(SECRET)", "--all-regions").join(", "));
-    let manifest = read("deploy/kubernetes/renew.yaml");
-    assert!(manifest.contains(&args), "{args}");
-    // Google's token may be replaced only in its last minutes.
-    assert!(manifest.contains(r#"schedule: "* * * * *""#));
-}
-
 #[derive(Clone)]
 struct Token {
     user: String,

@@ -4,7 +4,6 @@ use std::process::Command;
 
 use pi_e2e::command::{program, succeed};
 use pi_e2e::files::root;
-use pi_e2e::{ControlPlane, eventually};
 
 #[test]
 fn all_servers_accept_the_configuration_in_deploy() {
@@ -41,28 +40,4 @@ fn units_manifests_and_the_compose_stack_pass_their_checks() {
     println!("{printed}");
     pi_test_report::forward_skips(&printed);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neither_deleting_nor_pruning_the_manifests_deletes_the_namespace_with_the_data() {
-    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
-    let manifests = root().join("deploy/kubernetes").display().to_string();
-    let succeeds = async |args: &[&str]| kube.kubectl(args).await.unwrap().succeeded();
-    succeeds(&["apply", "-f", &format!("{manifests}/once/namespace.yaml")]).await;
-    succeeds(&["apply", "-k", &manifests]).await;
-
-    let prune = ["delete", "namespace", "pi", "--dry-run=server"];
-    let is_refused = || async { kube.kubectl(&prune).await.unwrap().err.contains("seal-key").then_some(()) };
-    eventually("the namespace is protected", is_refused).await.unwrap();
-
-    succeeds(&["delete", "-k", &manifests]).await;
-    assert_eq!(kube.get("/api/v1/namespaces/pi").await.unwrap().unwrap()["status"]["phase"], "Active");
-
-    // An overlay that renames the namespace protects the new one.
-    let overlay = tempfile::tempdir().unwrap();
-    std::os::unix::fs::symlink(&manifests, overlay.path().join("base")).unwrap();
-    std::fs::write(overlay.path().join("kustomization.yaml"), "namespace: renamed\nresources: [base]\n")
-        .unwrap();
-    let rendered = kube.kubectl(&["kustomize", overlay.path().to_str().unwrap()]).await.unwrap();
-    assert!(rendered.out.contains("kubernetes.io/metadata.name: renamed"), "{rendered:?}");
 }

@@ -1,6 +1,6 @@
 //! A tenant in Pi and a service account in Kubernetes for one test of `pi sync`.
 //!
-//! The account has only the ClusterRoles of `deploy/kubernetes/sync.yaml`.
+//! The account has only the permissions that the chart `pi-sync` grants.
 
 use std::path::PathBuf;
 
@@ -35,7 +35,7 @@ impl Site {
         Some((cluster, site))
     }
 
-    /// A site that may watch namespaces, as `sync.yaml` allows.
+    /// A site that may watch namespaces.
     pub async fn new(cluster: &TestCluster, kube: ControlPlane) -> Site {
         let site = Site::without_bindings(cluster, kube).await;
         site.grant("pi-sync-namespaces", None).await;
@@ -50,14 +50,41 @@ impl Site {
         site.create_credential("credential", &site.name).await;
 
         if site.kube.get(&format!("{RBAC}/clusterroles/pi-sync-namespaces")).await.unwrap().is_none() {
-            let manifest = root().join("deploy/kubernetes/sync.yaml");
-            let apply = ["apply", "--server-side", "-f", manifest.to_str().unwrap()];
-            site.kube.kubectl(&apply).await.unwrap().succeeded();
+            site.create_roles().await;
         }
         let account = json!({"metadata": {"name": site.name}});
         site.kube.post("/api/v1/namespaces/pi-sync/serviceaccounts", &account).await.unwrap();
         site.kube.write_kubeconfig(&site.file("kubeconfig"), &json!({"token": site.token().await})).unwrap();
         site
+    }
+
+    /// Splits the chart's ClusterRole in two, so that tests can grant the rule for namespaces apart
+    /// from the others. `pi-sync-namespaces` comes last, and so shows that all exists.
+    async fn create_roles(&self) {
+        let chart = root().join("deploy/helm/pi-sync").display().to_string();
+        let values = ["--set=image=unused", "--set=namespaces={default:*}"];
+        let template =
+            ["template", "pi-sync", &chart, "--show-only=templates/rbac.yaml", values[0], values[1]];
+        let rendered = self.kube.helm(&template).await.unwrap().succeeded();
+        let objects: Vec<Value> = serde_saphyr::from_multiple(&rendered).unwrap();
+        let of_chart = objects.iter().find(|object| object["kind"] == "ClusterRole").unwrap();
+        let (namespaces, others): (Vec<_>, Vec<_>) = of_chart["rules"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .partition(|rule| rule["resources"][0] == "namespaces");
+
+        let role = |name: &str, rules: Vec<&Value>| json!({"apiVersion": of_chart["apiVersion"], "kind": "ClusterRole", "metadata": {"name": name}, "rules": rules});
+        let home = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "pi-sync"}});
+        let items = [home, role("pi-sync", others), role("pi-sync-namespaces", namespaces)];
+        let file = self.file("roles.json");
+        std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())
+            .unwrap();
+        self.kube
+            .kubectl(&["apply", "--server-side", "-f", file.to_str().unwrap()])
+            .await
+            .unwrap()
+            .succeeded();
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -171,8 +198,7 @@ impl Site {
     pub async fn put_secret(&self, namespace: &str, metadata: Value, password: &str) -> Value {
         let secret =
             json!({"metadata": metadata, "type": "kubernetes.io/dockerconfigjson", "data": data(password)});
-        // Kubernetes records this manager for a client without a name, such as release 0.2.0.
-        let path = format!("/api/v1/namespaces/{namespace}/secrets?fieldManager=unknown");
+        let path = format!("/api/v1/namespaces/{namespace}/secrets?fieldManager=other");
         self.kube.post(&path, &secret).await.unwrap()
     }
 
