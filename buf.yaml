@@ -16,3 +16,8 @@ breaking:
   use:
     # Fields, numbers and names stay: JSON names are used too.
     - FILE
+    # A field may go if its number and its name are reserved.
+    - FIELD_NO_DELETE_UNLESS_NAME_RESERVED
+    - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
+  except:
+    - FIELD_NO_DELETE

@@ -25,21 +25,11 @@ first_secret() { # DIRECTORY
 
 has_secret() { shows not-a-real-password pi secret get my-secret --reveal --request-timeout 30s; }
 
-# Before 0.6.0, the package had a directory where it has a link to the charts.
-install_earlier_layout() {
-    install -D /dev/null /tmp/earlier/usr/share/doc/pi-secrets/deploy/helm/pi-sync/Chart.yaml
-    mkdir /tmp/earlier/DEBIAN
-    dpkg-deb --field pi_*.deb | sed 's/^Version: .*/Version: 1:0.5.0/' >/tmp/earlier/DEBIAN/control
-    dpkg-deb --build /tmp/earlier
-    apt-get install --yes --no-install-recommends /tmp/earlier.deb
-}
-
 check_packages() {
     local cluster=/var/lib/pi-region/cluster
     sha256sum --check SHA256SUMS
     [ -z "$(command -v cargo rustc || true)" ]
 
-    install_earlier_layout
     apt-get install --yes --no-install-recommends ./pi_*.deb
     [ /usr/share/doc/pi-secrets/deploy/helm/pi-sync/Chart.yaml -ef /usr/share/pi-secrets/helm/pi-sync/Chart.yaml ]
     pi version

@@ -212,6 +212,7 @@ tests:
       - { series: 'pi_region_alarms{region="us",node="1",alarm="ISSUER_UNREACHABLE"}', values: "1x19 0x10" }
       - { series: 'pi_region_alarms{region="us",node="1",alarm="ISSUER_KEYS_MISSING"}', values: "0x19 1x10" }
       - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="gw"}', values: "1200x30" }
+      - { series: 'pi_gateway_certificate_warning_timestamp_seconds{instance="gw"}', values: "1x30" }
     alert_rule_test:
       - eval_time: 19m
         alertname: PiApiCredentialsExpired
@@ -258,6 +259,7 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'pi_region_certificate_end_timestamp_seconds{region="us",node="1",instance="1",job="pi-region"}', values: "864000x10" }
+      - { series: 'pi_region_certificate_warning_timestamp_seconds{region="us",node="1",instance="1",job="pi-region"}', values: "1x10" }
       - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="gw",job="pi-gateway"}', values: "864000000x10" }
     alert_rule_test:
       - eval_time: 1m
@@ -358,36 +360,6 @@ tests:
         exp_samples:
           - { labels: '{instance="gw"}', value: 1 }
           - { labels: '{instance="node"}', value: 1 }
-  - name: without a warning time, the ticket comes with 21 days left, and the page with 7
-    interval: 1m
-    input_series:
-      - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="gw-21d"}', values: "1814670x10" }
-      - { series: 'pi_region_certificate_end_timestamp_seconds{instance="node-21d"}', values: "1814670x10" }
-      - { series: 'pi_region_certificate_warning_timestamp_seconds{instance="node-21d"}', values: "0x10" }
-      - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="gw-7d"}', values: "605070x10" }
-      - { series: 'pi_gateway_certificate_warning_timestamp_seconds{instance="gw-7d"}', values: "0x10" }
-      - { series: 'pi_region_certificate_end_timestamp_seconds{instance="node-7d"}', values: "605070x10" }
-    promql_expr_test:
-      - expr: 'count by (instance) (ALERTS{alertname="PiCertificateEnds"})'
-        eval_time: 4m
-        exp_samples:
-          - { labels: '{instance="gw-7d"}', value: 1 }
-          - { labels: '{instance="node-7d"}', value: 1 }
-      - expr: 'count by (instance) (ALERTS{alertname="PiCertificateEndsThisWeek"})'
-        eval_time: 4m
-        exp_samples: []
-      - expr: 'count by (instance) (ALERTS{alertname="PiCertificateEnds"})'
-        eval_time: 5m
-        exp_samples:
-          - { labels: '{instance="gw-21d"}', value: 1 }
-          - { labels: '{instance="node-21d"}', value: 1 }
-          - { labels: '{instance="gw-7d"}', value: 1 }
-          - { labels: '{instance="node-7d"}', value: 1 }
-      - expr: 'count by (instance) (ALERTS{alertname="PiCertificateEndsThisWeek"})'
-        eval_time: 5m
-        exp_samples:
-          - { labels: '{instance="gw-7d"}', value: 1 }
-          - { labels: '{instance="node-7d"}', value: 1 }
   - name: a healthy follower, seen alone
     interval: 1m
     input_series:

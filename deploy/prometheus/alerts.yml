@@ -342,14 +342,8 @@ groups:
     rules:
       - alert: PiCertificateEnds
         # Each server reports when its warning begins, which depends on the certificate's lifetime.
-        # Compatibility with 0.3.0: its servers report no such time, so their ticket comes with 21
-        # days left.
         expr: >-
-          ((pi_region_certificate_end_timestamp_seconds > 0) - time() < 21 * 86400
-          unless pi_region_certificate_warning_timestamp_seconds > time())
-          or ((pi_gateway_certificate_end_timestamp_seconds > 0) - time() < 21 * 86400
-          unless pi_gateway_certificate_warning_timestamp_seconds > time())
-          or (pi_region_certificate_end_timestamp_seconds - time()
+          (pi_region_certificate_end_timestamp_seconds - time()
           and (pi_region_certificate_warning_timestamp_seconds > 0) <= time())
           or (pi_gateway_certificate_end_timestamp_seconds - time()
           and (pi_gateway_certificate_warning_timestamp_seconds > 0) <= time())

@@ -1,7 +1,6 @@
 //! A bearer token type that keeps its text out of logs and freed memory.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Instant;
 
 use http::HeaderValue;
@@ -16,15 +15,7 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 32 * 1024;
 
 /// A bearer token. No `Debug`, no `Display`, no `Serialize`; wiped when dropped.
 #[derive(Clone)]
-pub struct Token(Kind);
-
-#[derive(Clone)]
-enum Kind {
-    Text(Zeroizing<String>),
-    /// A placeholder that carries a token source through the enum `pi_client::Credential`.
-    /// Compatibility with 0.3.0: a new variant of that enum would break the programs that match it.
-    Source(Arc<dyn TokenSource>),
-}
+pub struct Token(Zeroizing<String>);
 
 /// The result of [`TokenSource::token`]. The error is for users, and quotes no token.
 pub type TokenFuture<'a> = Pin<Box<dyn Future<Output = Result<Token, String>> + Send + 'a>>;
@@ -86,28 +77,12 @@ impl Token {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(InvalidToken::TooLong(text.len()));
         }
-        Ok(Self(Kind::Text(text)))
+        Ok(Self(text))
     }
 
-    /// Stands for the tokens of a source. It has no text of its own.
-    pub fn from_source(source: Arc<dyn TokenSource>) -> Self {
-        Self(Kind::Source(source))
-    }
-
-    /// The source to ask for the real token, if this is a placeholder from [`Token::from_source`].
-    pub fn source(&self) -> Option<&dyn TokenSource> {
-        match &self.0 {
-            Kind::Text(_) => None,
-            Kind::Source(source) => Some(source.as_ref()),
-        }
-    }
-
-    /// The token's text, which is empty if it has a [`Token::source`]. Do not log it.
+    /// The token's text. Do not log it.
     pub fn expose(&self) -> &str {
-        match &self.0 {
-            Kind::Text(text) => text,
-            Kind::Source(_) => "",
-        }
+        &self.0
     }
 }
 
@@ -162,12 +137,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_with_a_source_has_no_text_and_its_failures_are_final_by_default() {
-        let token = Token::from_source(Arc::new(Failing("pi".parse().unwrap())));
-        assert_eq!(token.expose(), "");
-
+    async fn the_failures_of_a_source_are_final_by_default() {
         let audience = "pi/eu".parse().unwrap();
-        let failure = token.source().unwrap().token_before(&audience, Instant::now()).await.err();
+        let failure = Failing("pi".parse().unwrap()).token_before(&audience, Instant::now()).await.err();
         assert_eq!(failure, Some(NoToken::Invalid("no file".to_owned())));
     }
 }

@@ -331,7 +331,7 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         // These commands take their regions from a cluster file.
         ClusterCommand::Deploy(args) => deploy(&args, cx).await,
         ClusterCommand::Restart(args) => machines::restart::run(&args, cx).await,
-        ClusterCommand::Restore(args) => restore(&args.with_backup()?, cx).await,
+        ClusterCommand::Restore(args) => restore(&args, cx).await,
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
             file::form::run(&ClusterFile::load(&path, wait, cx)?, forming, tenant, cx).await

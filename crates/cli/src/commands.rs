@@ -170,9 +170,8 @@ pub(crate) enum Command {
     /// Show client and server versions, and check their compatibility
     ///
     /// A region must not run an older version than the gateway (patch numbers are ignored). The
-    /// client can be any version. The exit code is 0 even if a server is unreachable or
-    /// incompatible. Scripts can use -o json, where the field "fit" is true if the versions are
-    /// compatible.
+    /// exit code is 0 even if a server is unreachable or incompatible. Scripts can use -o json,
+    /// where the field "fit" is true if the servers' versions are compatible.
     Version {
         /// Show only the client version, without contacting a server
         #[arg(long)]

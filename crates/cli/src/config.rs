@@ -158,7 +158,7 @@ pub(crate) fn edit<T>(cx: &Context, change: impl FnOnce(&mut ConfigFile, &Path) 
     if !secrets_of(&file.config).is_subset(&secrets_of(&before)) {
         key_output::check_untracked(&locked.target)?;
     }
-    let replacement = locked.prepare(&locked.target, file.to_yaml()?.as_bytes()).map_err(failed)?;
+    let replacement = locked.prepare(&locked.target, file.config.to_yaml()?.as_bytes()).map_err(failed)?;
 
     let kept = keys(&file.config);
     for (secret_key, (key, user)) in keys(&before).into_iter().filter(|(it, _)| !kept.contains_key(it)) {

@@ -183,8 +183,7 @@ where
 }
 
 /// Drops the annotations that reveal a credential of `payload`, with a warning for each. Regions do
-/// the same.
-/// Compatibility with 0.2.0: its regions keep such annotations.
+/// the same, but `--dry-run=client` asks none.
 pub(crate) fn without_credentials(annotations: Annotations, payload: &Payload, cx: &Context) -> Annotations {
     let mut map = annotations.into();
     drop_revealing(&mut map, payload.expose()).iter().for_each(|warning| cx.warn(warning));

@@ -80,7 +80,7 @@ pub fn main(args: ArgsOs) -> ExitCode {
     let _ = pi_runtime::process::harden();
     complete::complete_if_requested();
 
-    let args = root::rewrite_legacy_server(args.collect());
+    let args = Vec::from_iter(args);
     let words = Vec::from_iter(args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()));
     let mut cx = Context::process();
     cx.typed = CommandLine::new(&words).into();

@@ -1,32 +1,29 @@
-//! Identifies the release that a server runs from what it reports.
-//!
-//! Compatibility with 0.2.0: its programs report the version "0.1.0", so that text alone is
-//! ambiguous. The functions here combine it with what else differs between 0.1.0 and 0.2.0.
+//! The rule of support: a release works beside the servers and clients of the previous one.
 
-use pi_client::admin::StatusResponse;
+use std::fmt;
 
-/// The version that the programs of both 0.1.0 and 0.2.0 report.
-pub(crate) const AMBIGUOUS: &str = "0.1.0";
-const FIRST: &str = "0.1.0";
-const SECOND: &str = "0.2.0";
-/// The newest log format that a node of release 0.2.0 reads. For 0.1.0 it is 5.
-const SECOND_LOG_FORMAT: u32 = 7;
+/// The first two numbers of a release. The third one does not affect compatibility.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Series {
+    major: u64,
+    minor: u64,
+}
 
-/// The release of a server that sent `version` in `ListRegions` or `GetRegion`. Release 0.1.0 has
-/// no such field, so a server that sends "0.1.0" in it runs 0.2.0.
-pub(crate) fn from_version(version: &str) -> &str {
-    match version {
-        "" => FIRST,
-        AMBIGUOUS => SECOND,
-        _ => version,
+impl Series {
+    /// The oldest release that this one works beside.
+    /// Rolling upgrade from 0.14.0: raise this with each release.
+    pub(crate) const PREVIOUS: Self = Self { major: 0, minor: 14 };
+
+    /// `None` if `version` does not start with two numbers.
+    pub(crate) fn of(version: &str) -> Option<Self> {
+        let mut numbers = version.split('.').map(str::parse);
+        Some(Self { major: numbers.next()?.ok()?, minor: numbers.next()?.ok()? })
     }
 }
 
-/// The release of the node that sent `status`.
-pub(crate) fn from_status(status: &StatusResponse) -> &str {
-    if status.version == AMBIGUOUS && status.log_format >= SECOND_LOG_FORMAT {
-        SECOND
-    } else {
-        &status.version
+/// Shows the first release of the series.
+impl fmt::Display for Series {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.0", self.major, self.minor)
     }
 }

@@ -18,7 +18,7 @@ use crate::args::{DryRun, GlobalArgs};
 use crate::commands::Command;
 
 pub(crate) use meant::meant_command;
-pub(crate) use parse::{better_message, parse, rewrite_legacy_server};
+pub(crate) use parse::{better_message, parse};
 
 /// The end of `pi options`, and of the man page of `pi`.
 const ENVIRONMENT_AND_EXIT_CODES: &str = "\

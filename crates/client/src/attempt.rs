@@ -342,8 +342,7 @@ impl Client {
             (_, None) if expects_tls => format!("{} expects TLS", self.inner.endpoints.join(",")),
             (_, None) => with_root_cause(status),
         };
-        // Compatibility with 0.1.0: its servers send the reason without a typed problem, so `kind`
-        // is `None`.
+        // `kind` is `None` if the server has left out the typed problem for its size.
         let is_region_down = details.reason.as_deref() == Some(reason::REGION_UNAVAILABLE)
             && matches!(kind(&details), None | Some(Kind::RegionUnreachable(_)));
         Ok(Undecided {

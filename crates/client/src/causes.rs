@@ -4,7 +4,7 @@ use pi_proto::problem::Kind;
 use pi_proto::status::Details;
 use pi_types::phrases::{
     ANY_ACCESS_KEY, CONTACTS_SETTING, DISABLED_CREDENTIAL, GATEWAY_NAME_SERVERS, INVALID_CREDENTIAL,
-    LEFT_OUT, LOGINS_PATH, REMOVED_DATE,
+    LOGINS_PATH, REMOVED_DATE,
 };
 
 use crate::clock::kind;
@@ -40,13 +40,6 @@ pub fn is_about_a_login(warning: &str) -> bool {
 /// Whether a region's warning reports that a write has removed the expiry date of a login.
 pub fn is_about_a_removed_date(warning: &str) -> bool {
     warning.contains(REMOVED_DATE)
-}
-
-/// Compatibility with 0.4.0: reads the registry and the cause from a warning of its
-/// `docker-credential-pi list`.
-pub fn left_out_registry(warning: &str) -> Option<(String, String)> {
-    let (registry, cause) = warning.split_once(&format!(" {LEFT_OUT} "))?;
-    Some((registry.to_owned(), cause.to_owned()))
 }
 
 /// Replaces `ACCESS_KEY` with `name` in a region's message about the audience that it expects.

@@ -13,7 +13,6 @@ use pi_proto::status::Details;
 use pi_runtime::random;
 use pi_runtime::time::now_ms;
 use pi_types::RequestId;
-use pi_types::phrases::TOKEN_BEGINS_IN;
 use tonic::Code;
 
 /// A new id for one mutation, for callers that want to know it before the call. It contains this
@@ -45,14 +44,11 @@ impl Clocks {
                 (now_ms().saturating_sub(*time_ms), stamp.clone())
             }
             _ if refusal.code != Code::Unauthenticated => return false,
-            _ => match released_ahead_s(&refusal.message) {
-                Some(ahead_s) => (i64::from(ahead_s) * 1_000, None),
-                None => {
-                    // Drop an earlier correction: this machine's clock may have been fixed since.
-                    signer.correct(audience, None);
-                    return self.0.lock().remove(region).is_some();
-                }
-            },
+            _ => {
+                // Drop an earlier correction: this machine's clock may have been fixed since.
+                signer.correct(audience, None);
+                return self.0.lock().remove(region).is_some();
+            }
         };
         if !self.record(region, ahead_ms) {
             return false;
@@ -87,12 +83,6 @@ pub(crate) fn request_ahead_ms(refusal: &Details) -> Option<i64> {
 
 fn is_correctable(ahead_ms: i64) -> bool {
     (ahead_ms / 1_000).abs() <= CORRECTION_S_MAX
-}
-
-/// Compatibility with 0.2.0: its servers report no time, so this reads their refusal of a future
-/// token.
-fn released_ahead_s(message: &str) -> Option<u16> {
-    message.strip_prefix(TOKEN_BEGINS_IN)?.split_whitespace().next()?.parse().ok()
 }
 
 pub(crate) fn kind(details: &Details) -> Option<&Kind> {

@@ -1,52 +1,59 @@
-//! A whole configuration for other programs.
-//! Compatibility with 0.2.0: [`Config`] has only the fields of that release, so this type keeps the
-//! complete private `Model`, and offers the other fields through methods.
+//! Loads a configuration or a credential file, and decides whether its login commands (programs
+//! that print a token) may run.
 //!
-//! A [`ConfigFile`] has two parts, and neither is complete alone. Its `Config` is authoritative for
-//! the fields that `Config` has, because callers edit them there. Its `Model` is authoritative for
-//! all other fields. `ConfigFile::model` combines both, for connecting and for writing the file.
+//! **Invariant:** a command runs only from a configuration that the user owns and that no other
+//! user can access. A credential file comes from someone else, so its command never runs.
 
 use std::path::Path;
 
-use serde::{Serialize, Serializer};
-use zeroize::Zeroizing;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use pi_types::Namespace;
 
-use crate::config::Config;
-use crate::key_file::KeyFile;
-use crate::load;
-use crate::model::entries::{Entry, EntryKind, find, put};
-use crate::model::keyless::Keyless;
-use crate::model::unknown::{self, WithUnknown};
-use crate::model::{self, Model};
-use crate::options::{Options, Unusable, Var};
-use crate::settings::{Settings, Side};
+use crate::key_file::{KeyFile, is_key_file};
+use crate::model::Config;
+use crate::model::entries::{Cluster, Context, User};
+use crate::model::keyless::{Keyless, token_naming};
+use crate::model::unknown;
+use crate::options::Unusable;
+use crate::private_file::PrivateFile;
 
-/// A configuration file with all its fields, including those of later versions.
+/// A configuration, and what is known about the file that it came from.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigFile {
-    /// A view for showing and editing. To connect, call [`ConfigFile::settings`]:
-    /// [`Settings::merge`] cannot see the fields that the view lacks.
-    ///
-    /// Those fields belong to an entry's name, and are written only if that entry exists. After
-    /// renaming an entry, call [`ConfigFile::copy_unknown_fields`].
+    /// The content. A credential file counts as one cluster, one context and one user.
     pub config: Config,
-    /// The configuration without the edits made to `config`. [`ConfigFile::model`] applies them.
-    base: Model,
+    ignored: Vec<String>,
+    /// Whether the parsed text was a credential file, which `pi config` cannot edit.
+    pub(crate) is_key_file: bool,
+    /// The namespace for plugins, if the parsed text was a credential file that excludes `default`.
+    pub(crate) pull_namespace: Option<Namespace>,
+    /// Whether login commands may run. They may not, unless the user has written or accepted them.
+    pub(crate) allows_commands: bool,
 }
 
 impl ConfigFile {
-    fn of(model: Model) -> Self {
-        Self { config: Config::of(&model), base: model }
-    }
-
-    fn model(&self) -> Model {
-        self.config.applied_to(&self.base)
-    }
-
-    /// Reads the file like [`crate::config::load`], but with [`ConfigFile::parse`]. Its login
-    /// commands may run if it belongs to this user or to root, and is not a credential file.
+    /// Reads the file at `path`, and refuses one that other users can access. A missing file counts
+    /// as empty. If parsing fails, `explain` gets the text and may return a better message.
+    ///
+    /// Its login commands may run if it belongs to this user or to root, and is not a credential
+    /// file.
     pub fn load(path: &Path, explain: impl Fn(&str) -> Option<String>) -> Result<Self, Unusable> {
-        load::file(path, |_| Ok(()), explain).map(Self::of)
+        let file = PrivateFile::read(path, "configuration").map_err(Unusable::Configured)?;
+        let Some(file) = file else { return Ok(Self::default().allowing_commands()) };
+
+        let parsed = file.parse(|text| Self::parse(text).map_err(|reason| explain(text).unwrap_or(reason)));
+        let parsed = parsed.map_err(Unusable::Configured)?;
+
+        let users = || parsed.config.users.iter().map(|entry| &entry.user);
+        let mode = match parsed.is_key_file {
+            true if users().all(|user| user.secret_key.is_none()) => Ok(()),
+            false if users().any(|user| user.exec.is_some()) => file.check_mode_for_commands(),
+            _ => file.check_mode(),
+        };
+        mode.map_err(Unusable::Configured)?;
+
+        Ok(Self { allows_commands: file.is_own && !parsed.is_key_file, ..parsed })
     }
 
     /// Reads a configuration or a credential file. Refuses mistakes anywhere, and unsupported
@@ -55,110 +62,152 @@ impl ConfigFile {
     ///
     /// The text's login commands run only after [`ConfigFile::allowing_commands`].
     pub fn parse(text: &str) -> Result<Self, String> {
-        load::text(text).map(Self::of)
+        if text.trim().is_empty() {
+            Ok(Self::default())
+        } else if is_key_file(text) {
+            Self::from_key_file(KeyFile::parse(text)?)
+        } else {
+            let config = Config::from_yaml(text)?;
+            Ok(Self { ignored: config.ignored(), config, ..Self::default() })
+        }
     }
 
     /// Lets the login commands of this file run. Call it only if the user has accepted them.
     #[must_use]
-    pub fn allowing_commands(mut self) -> Self {
-        self.base.allows_commands = true;
-        self
-    }
-
-    /// Merges like [`Settings::merge`]. Fails if the chosen cluster, context or user has a field
-    /// that only a later version supports.
-    pub fn settings(&self, options: &Options, var: Var<'_>, side: Side) -> Result<Settings, Unusable> {
-        Settings::of(options, var, &self.model(), side)
+    pub fn allowing_commands(self) -> Self {
+        Self { allows_commands: true, ..self }
     }
 
     /// Fails if any cluster, context or user has a field that only a later version supports.
     pub fn check_all_supported(&self) -> Result<(), String> {
-        self.base.check_all_supported()
+        self.config.check_all_supported()
     }
 
     /// The names and places of the harmless unknown fields that the parsed text had.
     pub fn ignored(&self) -> &[String] {
-        &self.base.ignored
+        &self.ignored
     }
 
     /// The warning about harmless unknown fields, which the program prints to standard error.
     pub fn warning(&self, path: &Path) -> Option<String> {
-        unknown::warning(path, self.ignored())
-    }
-
-    /// The audience and the login command of the user `name`.
-    pub fn keyless(&self, name: &str) -> Keyless {
-        find(&self.base.fields.users, name).map(|user| user.known.keyless()).unwrap_or_default()
-    }
-
-    /// Replaces the audience and the login command of the user `name`, and adds that user if it is
-    /// missing. The command will run, so one from another file needs the user's consent.
-    pub fn set_keyless(&mut self, name: &str, keyless: Keyless) {
-        self.config.user_entry(name);
-        self.put_keyless(name, keyless);
-    }
-
-    fn put_keyless(&mut self, name: &str, keyless: Keyless) {
-        let users = &mut self.base.fields.users;
-        let mut user = find(users, name).cloned().unwrap_or_default();
-        user.set_keyless(keyless);
-        put(users, name, user);
-    }
-
-    /// Gives the user `name` the credential and the audience of `file`, but not its login command.
-    /// The user keeps its region.
-    pub fn set_user(&mut self, name: &str, file: &KeyFile) {
-        file.write_user(self.config.user_entry(name));
-        self.put_keyless(name, Keyless { command: None, ..file.keyless().clone() });
-    }
-
-    /// Gives the entry `name` the fields of `source_name` in `source` that [`Config`] lacks, known
-    /// or not. A login command is never copied: see [`ConfigFile::set_keyless`].
-    pub fn copy_unknown_fields(&mut self, kind: EntryKind, name: &str, source: &Self, source_name: &str) {
-        fn copy<E: Entry>(to: &mut Vec<E>, name: &str, from: &[E], source_name: &str) {
-            put(to, name, find(from, source_name).cloned().unwrap_or_default());
-        }
-
-        let (to, from) = (&mut self.base.fields, &source.base.fields);
-        match kind {
-            EntryKind::Cluster => copy(&mut to.clusters, name, &from.clusters, source_name),
-            EntryKind::Context => copy(&mut to.contexts, name, &from.contexts, source_name),
-            EntryKind::User => {
-                copy(&mut to.users, name, &from.users, source_name);
-                let keyless = self.keyless(name);
-                if keyless.command.is_some() {
-                    self.put_keyless(name, Keyless { command: None, ..keyless });
-                }
-            }
-        }
+        unknown::warning(path, &self.ignored)
     }
 
     /// Resolves relative paths against the directory of `file`.
     #[must_use]
     pub fn resolved(self, file: &Path) -> Self {
-        let mut model = self.model();
-        model.resolve(file);
-        Self::of(model)
+        Self { config: self.config.resolved(file), ..self }
     }
 
-    /// A copy like [`Config::redacted`]. It also hides proxies, the arguments and variables of
-    /// login commands, and the values of unknown fields.
-    #[must_use]
-    pub fn redacted(&self) -> Self {
-        let mut model = self.model();
-        model.redact();
-        Self::of(model)
-    }
+    fn from_key_file(file: KeyFile) -> Result<Self, String> {
+        let connection = file.connection.as_ref().ok_or(
+            "this credential file does not contain the cluster's address. To add the credential to your \
+         configuration: `pi config set-credentials NAME --from-file FILE`",
+        )?;
+        let name = file.principal.as_str();
+        let authority = connection.certificate_authority_data.as_ref();
 
-    /// Serializes the file, including its secrets and unknown fields.
-    pub fn to_yaml(&self) -> Result<Zeroizing<String>, Unusable> {
-        model::to_yaml(self)
+        let mut config = Config { current_context: name.to_owned(), ..Config::default() };
+        *config.cluster_entry(&connection.cluster_name) = Cluster {
+            certificate_authority_data: authority.map(|pem| STANDARD.encode(pem)),
+            cluster_name: Some(connection.cluster_name.clone()),
+            insecure_plaintext: authority.is_none(),
+            server: connection.server.clone(),
+            ..Cluster::default()
+        };
+        *config.context_entry(name) = Context {
+            cluster: connection.cluster_name.clone(),
+            namespace: file.default_namespace().map(|it| it.to_string()),
+            region: connection.region.clone(),
+            user: name.to_owned(),
+            ..Context::default()
+        };
+        let user = config.user_entry(name);
+        file.write_user(user);
+        user.set_keyless(file.keyless().clone());
+
+        let pull_namespace = file.pull_namespace();
+        Ok(Self { config, ignored: file.ignored, is_key_file: true, pull_namespace, allows_commands: false })
     }
 }
 
-impl Serialize for ConfigFile {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Model { fields: known, unknown, .. } = self.model();
-        WithUnknown { known, unknown }.serialize(serializer)
+impl KeyFile {
+    /// Gives a user of the configuration this credential and its audience, but not its login
+    /// command. The user keeps its region.
+    pub fn write_user(&self, user: &mut User) {
+        if self.has_secret() {
+            let (access_key, secret_key) = self.keys();
+            user.set_keys(&access_key, secret_key);
+        } else {
+            user.clear_credential();
+            user.token = Some(token_naming(&self.audience_name()));
+        }
+        user.set_keyless(Keyless { command: None, ..self.keyless().clone() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAMPLE: &str = "apiVersion: v1
+clusters:
+- name: dev
+  cluster:
+    server: http://127.0.0.1:7400
+contexts:
+- name: tenant
+  context:
+    cluster: dev
+    namespace: prod
+    region: us-central1
+    user: acme
+current-context: tenant
+kind: Config
+users:
+- name: acme
+  user:
+    access-key: AK
+    secret-key: SK-canary
+    token: insecure:acme
+";
+
+    #[test]
+    fn reads_and_writes_the_same_text() {
+        let config = ConfigFile::parse(SAMPLE).unwrap().config;
+        assert_eq!(config.context("tenant").unwrap().user, "acme");
+        assert_eq!(config.to_yaml().unwrap().as_str(), SAMPLE);
+    }
+
+    #[test]
+    fn an_empty_or_null_file_is_an_empty_configuration() {
+        assert_eq!(ConfigFile::parse("\n").unwrap().config, Config::default());
+        let nulls = "apiVersion: v1\nclusters: null\ncontexts: null\ncurrent-context: \"\"\nkind: Config\npreferences: {}\nusers: null\n";
+        assert_eq!(ConfigFile::parse(nulls).unwrap().config, Config::default());
+    }
+
+    #[test]
+    fn view_and_debug_hide_secrets_and_invalid_access_keys() {
+        let config = ConfigFile::parse(SAMPLE).unwrap().config;
+        let shown = config.redacted().to_yaml().unwrap();
+        for secret in ["SK-canary", "AK", "insecure:acme"] {
+            assert!(!shown.contains(&format!(": {secret}")), "{}", *shown);
+        }
+        let named = SAMPLE.replace("access-key: AK", "access-key: PIAKAAAAAAAAAAAAAAAAAAAA");
+        let shown = ConfigFile::parse(&named).unwrap().config.redacted().to_yaml().unwrap();
+        assert!(
+            shown.contains("access-key: PIAKAAAAAAAAAAAAAAAAAAAA\n    secret-key: REDACTED"),
+            "{}",
+            *shown
+        );
+        assert!(!format!("{config:?}").contains("canary"));
+    }
+
+    #[test]
+    fn parse_errors_show_the_position_but_no_value() {
+        let broken = SAMPLE.replace("secret-key: SK-canary", "secret-kee: SK-canary");
+        let reason = ConfigFile::parse(&broken).unwrap_err();
+        assert!(!reason.contains("canary"), "{reason}");
+        assert!(reason.contains("line"), "{reason}");
     }
 }

@@ -3,8 +3,6 @@
 //! - A fixed token, which is the same for every region.
 //! - A secret key. Its [`Signer`] signs a token for each region, and caches it.
 //! - A [`TokenSource`], which gets each region's token from an issuer and may have to wait.
-//!
-//! A new variant of [`Credential`] would break other programs, so a [`Token`] wraps the source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +20,9 @@ const HEADER_WAIT: Duration = Duration::from_secs(10);
 
 /// Authenticates the caller. Has no `Debug` because it holds a key.
 #[derive(Clone)]
+#[non_exhaustive]
 pub enum Credential {
     /// A fixed token for every region, such as an unsigned development token.
-    ///
-    /// If [`Token::source`] is set, the token is a placeholder, and that source supplies real ones.
     Token(Token),
     /// An API credential. It signs a token for each region and renews it after three minutes.
     Signer {
@@ -34,6 +31,8 @@ pub enum Credential {
         /// The cluster part of each token's audience.
         cluster: ClusterName,
     },
+    /// A credential without a key, whose tokens come from an issuer.
+    Source(Arc<dyn TokenSource>),
 }
 
 impl Credential {
@@ -44,11 +43,11 @@ impl Credential {
             return Ok(None);
         }
 
-        let cluster = match (self, self.source()) {
-            (Self::Signer { cluster, .. }, _) => cluster,
-            (Self::Token(_), Some(source)) => source.cluster(),
+        let cluster = match self {
+            Self::Signer { cluster, .. } => cluster,
+            Self::Source(source) => source.cluster(),
             // A fixed token is the same everywhere.
-            (Self::Token(_), None) => return Ok(None),
+            Self::Token(_) => return Ok(None),
         };
 
         let region =
@@ -58,14 +57,14 @@ impl Credential {
 
     /// Where an issuer's tokens come from.
     pub(crate) fn source(&self) -> Option<&dyn TokenSource> {
-        if let Self::Token(token) = self { token.source() } else { None }
+        if let Self::Source(source) = self { Some(source.as_ref()) } else { None }
     }
 
     /// The `authorization` value, marked sensitive, if it is available without waiting.
     pub(crate) fn authorization(&self, audience: Option<&Audience>) -> Option<HeaderValue> {
         match self {
             // The caller must await a source's token itself.
-            Self::Token(token) if token.source().is_some() => None,
+            Self::Source(_) => None,
             Self::Token(token) => Some(pi_auth::bearer(token)),
             // A public call has no audience, and needs no token.
             Self::Signer { signer, .. } => audience.map(|audience| signer.authorization(audience, now_ms())),
@@ -80,11 +79,9 @@ impl Credential {
     pub fn header(&self, region: &RegionName) -> HeaderValue {
         let audience = |cluster: &ClusterName| Audience { cluster: cluster.clone(), region: region.clone() };
         match self {
-            Self::Token(token) => match token.source() {
-                None => pi_auth::bearer(token),
-                Some(source) => wait_for_token(source, &audience(source.cluster()))
-                    .map_or(HeaderValue::from_static(""), |token| pi_auth::bearer(&token)),
-            },
+            Self::Token(token) => pi_auth::bearer(token),
+            Self::Source(source) => wait_for_token(source.as_ref(), &audience(source.cluster()))
+                .map_or(HeaderValue::from_static(""), |token| pi_auth::bearer(&token)),
             Self::Signer { signer, cluster } => signer.authorization(&audience(cluster), now_ms()),
         }
     }

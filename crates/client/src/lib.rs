@@ -8,7 +8,7 @@
 //! - Every attempt of one mutation that can have reached the log carries the same request id.
 //! - A mutation is *unavailable* only if no attempt can have reached the log, otherwise *unknown*.
 //! - No error, log line or `Debug` of this crate shows a payload or a token.
-//! - A login command runs only from the user's own configuration (`load.rs`).
+//! - A login command runs only from the user's own configuration (`config_file.rs`).
 //! - Connections to gateways race, but a request goes to one gateway at a time (`gateways.rs`).
 //! - No answer makes a client date a token later than its own clock does (`clock.rs`).
 //!
@@ -60,7 +60,6 @@ mod gateways;
 mod hidden;
 mod identity;
 mod key_file;
-mod load;
 mod model;
 mod operation;
 mod options;
@@ -98,7 +97,6 @@ pub use error::{Error, Unavailable};
 pub use gateways::GatewayView;
 pub use hidden::Hidden;
 pub use key_file::{Connection, KeyFile, KeyFileError};
-pub use model::entries::EntryKind;
 /// A certificate and its key, for [`Builder::certificate`].
 pub use pi_net::Pair;
 /// The wire messages, for crates that do not depend on `pi-proto`.

@@ -1,10 +1,5 @@
-//! The complete model of a configuration: every field that this version knows, and beside them the
-//! fields that it does not know. A new setting is added here.
-//!
-//! The model is private, so it can grow. The public structs of [`crate::config`] cannot, and are
-//! views of it. Each of these files uses only those before it: `options.rs`, `model.rs`,
-//! `tokens.rs`, `private_file.rs`, `key_file.rs`, `load.rs`, `config.rs`, `identity.rs`,
-//! `settings.rs`, `config_file.rs`.
+//! The content of a configuration: every field that this version knows, and beside them the fields
+//! that it does not know. A new setting is added here. [`crate::config`] exports the types.
 
 pub(crate) mod entries;
 pub(crate) mod keyless;
@@ -16,8 +11,10 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 use zeroize::Zeroizing;
 
-use self::entries::{ClusterEntry, ContextEntry, Entry, EntryKind, UserEntry};
-use self::unknown::{Known, Section, UnknownFields, WithUnknown};
+use self::entries::{
+    Cluster, Context, Entry, EntryKind, NamedCluster, NamedContext, NamedUser, User, find, find_or_insert,
+};
+use self::unknown::{Extensible as _, Known, Section, UnknownFields, WithUnknown};
 use crate::options::Unusable;
 
 /// Replaces secret keys and tokens in `pi config view`, as in kubectl.
@@ -38,44 +35,38 @@ const TOP: Section = Section {
 };
 const SECTIONS: [&Section; 4] = [&TOP, &entries::CLUSTER, &entries::CONTEXT, &entries::USER];
 
-/// A configuration, and what is known about the file that it came from.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Model {
-    pub fields: Fields,
-    /// The unknown fields at the top level.
-    pub unknown: UnknownFields,
-    /// The names and places of the harmless unknown fields that the parsed text had.
-    pub ignored: Vec<String>,
-    /// Whether the parsed text was a credential file, which `pi config` cannot edit.
-    pub is_key_file: bool,
-    /// The namespace for plugins, if the parsed text was a credential file that excludes `default`.
-    pub pull_namespace: Option<pi_types::Namespace>,
-    /// Whether login commands may run. They may not, unless the user has written or accepted them.
-    pub allows_commands: bool,
-}
-
-/// The known fields at the top level.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub(crate) struct Fields {
+/// The content of a configuration file. [`crate::ConfigFile`] reads it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct Config {
+    /// Always `v1`.
     #[serde(rename = "apiVersion")]
     pub api_version: String,
+    /// Connection settings for each cluster.
     #[serde(deserialize_with = "null_is_empty")]
-    pub clusters: Vec<ClusterEntry>,
+    pub clusters: Vec<NamedCluster>,
+    /// Which user works in which cluster, region and namespace.
     #[serde(deserialize_with = "null_is_empty")]
-    pub contexts: Vec<ContextEntry>,
+    pub contexts: Vec<NamedContext>,
+    /// The default context; empty for none.
     pub current_context: String,
+    /// Always `Config`.
     pub kind: String,
+    /// The default context for operator commands. If empty, they use the current context.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub operator_context: String,
     /// Written by kubectl; accepted and ignored.
     #[serde(skip_serializing)]
     pub preferences: IgnoredAny,
+    /// Credentials.
     #[serde(deserialize_with = "null_is_empty")]
-    pub users: Vec<UserEntry>,
+    pub users: Vec<NamedUser>,
+    #[serde(flatten, skip_deserializing)]
+    pub(crate) unknown: UnknownFields,
 }
 
-impl Default for Fields {
+impl Default for Config {
     fn default() -> Self {
         Self {
             api_version: "v1".to_owned(),
@@ -86,80 +77,127 @@ impl Default for Fields {
             operator_context: String::new(),
             preferences: IgnoredAny,
             users: Vec::new(),
+            unknown: UnknownFields::default(),
         }
     }
 }
 
-impl Known for Fields {
+impl Known for Config {
     const SECTION: &'static Section = &TOP;
 }
 
-impl Model {
+impl Config {
+    /// Looks up a cluster.
+    pub fn cluster(&self, name: &str) -> Option<&Cluster> {
+        find(&self.clusters, name)
+    }
+
+    /// Looks up a context.
+    pub fn context(&self, name: &str) -> Option<&Context> {
+        find(&self.contexts, name)
+    }
+
+    /// Looks up a user.
+    pub fn user(&self, name: &str) -> Option<&User> {
+        find(&self.users, name)
+    }
+
+    /// Looks up a cluster, and inserts it if it is missing.
+    pub fn cluster_entry(&mut self, name: &str) -> &mut Cluster {
+        find_or_insert(&mut self.clusters, name)
+    }
+
+    /// Looks up a context, and inserts it if it is missing.
+    pub fn context_entry(&mut self, name: &str) -> &mut Context {
+        find_or_insert(&mut self.contexts, name)
+    }
+
+    /// Looks up a user, and inserts it if it is missing.
+    pub fn user_entry(&mut self, name: &str) -> &mut User {
+        find_or_insert(&mut self.users, name)
+    }
+
+    /// Writes the only cluster's name into contexts that omit it. Call it before adding a cluster.
+    pub fn name_only_cluster(&mut self) {
+        if let [only] = self.clusters.as_slice() {
+            for named in self.contexts.iter_mut().filter(|named| named.context.cluster.is_empty()) {
+                named.context.cluster.clone_from(&only.name);
+            }
+        }
+    }
+
+    /// Resolves relative paths against the directory of `file`.
+    #[must_use]
+    pub fn resolved(mut self, file: &Path) -> Self {
+        let directory = file.parent().unwrap_or(Path::new(""));
+        for NamedCluster { cluster, .. } in &mut self.clusters {
+            cluster.certificate_authority =
+                cluster.certificate_authority.take().map(|path| directory.join(path));
+        }
+        for NamedUser { user, .. } in &mut self.users {
+            user.exec = user.exec.take().map(|command| command.resolved(file));
+        }
+        self
+    }
+
+    /// A copy in which [`REDACTED`] replaces every value that may be a secret: keys, tokens,
+    /// proxies, the arguments and variables of login commands, and the values of unknown fields.
+    #[must_use]
+    pub fn redacted(&self) -> Self {
+        let mut copy = self.clone();
+        copy.unknown.redact(REDACTED);
+        copy.clusters.iter_mut().for_each(|entry| entry.cluster.redact());
+        copy.contexts.iter_mut().for_each(|entry| entry.context.unknown.redact(REDACTED));
+        copy.users.iter_mut().for_each(|entry| entry.user.redact());
+        copy
+    }
+
+    /// Serializes the configuration, including its secrets and unknown fields.
+    pub fn to_yaml(&self) -> Result<Zeroizing<String>, Unusable> {
+        let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
+        let text = serde_saphyr::to_string_with_options(self, options);
+        text.map(Zeroizing::new).map_err(|error| Unusable::configured(format!("cannot write YAML: {error}")))
+    }
+
     /// Reads a file of the kind `Config`. Refuses mistakes anywhere, and unsupported fields at the
     /// top level. Errors quote no value, because it may be a key.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let WithUnknown::<Fields> { known: fields, unknown } = serde_saphyr::from_str(text).map_err(|error| {
+    pub(crate) fn from_yaml(text: &str) -> Result<Self, String> {
+        let WithUnknown::<Self> { known, unknown } = serde_saphyr::from_str(text).map_err(|error| {
             let what = "invalid pi configuration: a field is unknown or has the wrong type (expected kind \
                         Config with clusters, contexts and users). Only these three are lists, and each of \
                         their entries begins with `- name:`";
             syntax_error(&error, text, what)
         })?;
-        if fields.kind != "Config" {
-            return Err(format!("kind is {:?}, expected \"Config\"", fields.kind));
+        if known.kind != "Config" {
+            return Err(format!("kind is {:?}, expected \"Config\"", known.kind));
         }
         unknown.check_spelling(&TOP, &SECTIONS, TOP.place, text)?;
         unknown.check_supported(&TOP, TOP.place)?;
 
-        let mut ignored = unknown.ignored(TOP.place);
-        for (kind, name, unknown) in fields.unknown_of_entries() {
-            let place = kind.place(name);
-            unknown.check_spelling(kind.section(), &SECTIONS, &place, text)?;
-            ignored.extend(unknown.ignored(&place));
+        for (kind, name, unknown) in known.unknown_of_entries() {
+            unknown.check_spelling(kind.section(), &SECTIONS, &kind.place(name), text)?;
         }
-        Ok(Self { fields, unknown, ignored, ..Self::default() })
+        Ok(Self { unknown, ..known })
+    }
+
+    /// The names and places of the harmless unknown fields.
+    pub(crate) fn ignored(&self) -> Vec<String> {
+        let of_entries =
+            self.unknown_of_entries().flat_map(|(kind, name, unknown)| unknown.ignored(&kind.place(name)));
+        self.unknown.ignored(TOP.place).into_iter().chain(of_entries).collect()
     }
 
     /// Fails if any cluster, context or user has a field that only a later version supports.
     pub(crate) fn check_all_supported(&self) -> Result<(), String> {
-        let mut entries = self.fields.unknown_of_entries();
+        let mut entries = self.unknown_of_entries();
         entries
             .try_for_each(|(kind, name, unknown)| unknown.check_supported(kind.section(), &kind.place(name)))
     }
 
-    /// Resolves relative paths against the directory of `file`.
-    pub(crate) fn resolve(&mut self, file: &Path) {
-        let directory = file.parent().unwrap_or(Path::new(""));
-        for cluster in self.fields.clusters.iter_mut().map(Entry::known_mut) {
-            cluster.certificate_authority =
-                cluster.certificate_authority.take().map(|path| directory.join(path));
-        }
-        for user in self.fields.users.iter_mut().map(Entry::known_mut) {
-            user.exec = user.exec.take().map(|command| command.resolved(file));
-        }
-    }
-
-    /// Replaces every value that may be a secret with [`REDACTED`].
-    pub(crate) fn redact(&mut self) {
-        self.unknown.redact(REDACTED);
-        for ClusterEntry { cluster, .. } in &mut self.fields.clusters {
-            cluster.known.redact();
-            cluster.unknown.redact(REDACTED);
-        }
-        for ContextEntry { context, .. } in &mut self.fields.contexts {
-            context.unknown.redact(REDACTED);
-        }
-        for UserEntry { user, .. } in &mut self.fields.users {
-            user.known.redact();
-            user.unknown.redact(REDACTED);
-        }
-    }
-}
-
-impl Fields {
     /// The kind, name and unknown fields of each entry.
     fn unknown_of_entries(&self) -> impl Iterator<Item = (EntryKind, &str, &UnknownFields)> {
         fn of<E: Entry>(entry: &E) -> (EntryKind, &str, &UnknownFields) {
-            (E::KIND, entry.name(), &entry.fields().unknown)
+            (E::KIND, entry.name(), entry.fields().unknown())
         }
         self.clusters.iter().map(of).chain(self.contexts.iter().map(of)).chain(self.users.iter().map(of))
     }
@@ -181,10 +219,4 @@ pub(crate) fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     list: D,
 ) -> Result<Vec<T>, D::Error> {
     Ok(Option::<Vec<T>>::deserialize(list)?.unwrap_or_default())
-}
-
-pub(crate) fn to_yaml(config: &impl Serialize) -> Result<Zeroizing<String>, Unusable> {
-    let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
-    let text = serde_saphyr::to_string_with_options(config, options);
-    text.map(Zeroizing::new).map_err(|error| Unusable::configured(format!("cannot write YAML: {error}")))
 }

@@ -12,11 +12,10 @@ use pi_runtime::platform::CA_BUNDLE;
 use pi_types::terminal::{in_backticks, shell_word};
 use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
 
-use crate::config::Config;
+use crate::config_file::ConfigFile;
 use crate::credential::Credential;
 use crate::hidden::Hidden;
 use crate::identity::{self, Configured, Identity};
-use crate::model::Model;
 use crate::model::entries::{Context, Entry, User};
 use crate::origin::Origin;
 use crate::tokens::Gateway;
@@ -89,20 +88,11 @@ const HOW_TO_SET_REGION: &str = "Use --region REGION, --all-regions or PI_REGION
                                  config set-context NAME --region REGION`. To list the regions: `pi region \
                                  list`";
 
-impl Settings {
-    /// Merges options, environment and configuration. Fails on invalid or unknown names.
-    pub fn merge(options: &Options, var: Var<'_>, config: &Config, side: Side) -> Result<Settings, Unusable> {
-        Self::of(options, var, &config.applied_to(&Model::default()), side)
-    }
-
-    /// Also fails if a chosen entry has a field that only a later version supports.
-    pub(crate) fn of(
-        options: &Options,
-        var: Var<'_>,
-        model: &Model,
-        side: Side,
-    ) -> Result<Settings, Unusable> {
-        let config = &model.fields;
+impl ConfigFile {
+    /// Merges options, environment and configuration. Fails on invalid or unknown names, and if a
+    /// chosen entry has a field that only a later version supports.
+    pub fn settings(&self, options: &Options, var: Var<'_>, side: Side) -> Result<Settings, Unusable> {
+        let config = &self.config;
         let option_or_env = |option: &Option<String>, variable: &str| given(option).or_else(|| var(variable));
         let context_name = option_or_env(&options.context, "PI_CONTEXT").unwrap_or_else(|| match side {
             Side::Operator if !config.operator_context.is_empty() => config.operator_context.clone(),
@@ -133,7 +123,7 @@ impl Settings {
         let configured = Configured {
             user: &user,
             is_explicit: given(&options.user).is_some() || given(&options.context).is_some(),
-            allows_commands: model.allows_commands,
+            allows_commands: self.allows_commands,
             gateway: Gateway { server: endpoints.first().cloned(), authority: authority.clone() },
         };
         let namespace =
@@ -145,12 +135,12 @@ impl Settings {
             cluster_name: option_or_env(&options.cluster_name, "PI_CLUSTER_NAME").or(cluster.cluster_name),
             entry,
             namespace: namespace.map(|text| parse("namespace", &text)).transpose()?,
-            pull_namespace: model.pull_namespace.clone(),
+            pull_namespace: self.pull_namespace.clone(),
             identity: Identity::choose(options, var, configured)?,
             regions: chosen_regions(options, var, &context, &user)?,
             configured_regions: context.region.or_else(|| user.region.clone()),
             user,
-            is_from_key_file: model.is_key_file,
+            is_from_key_file: self.is_key_file,
             context: context_name,
             pull_secrets: option_or_env(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
             login_secret: var("PI_LOGIN_SECRET").or(context.login_secret),
@@ -158,7 +148,9 @@ impl Settings {
             request_id: options.request_id,
         })
     }
+}
 
+impl Settings {
     /// Checks that server, credential and region are set. One error lists all that are missing.
     pub fn check(&self) -> Result<(), Unusable> {
         let required = [
@@ -388,9 +380,9 @@ fn comma_separated(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Looks up an entry of the configuration. An empty name stands for an empty entry.
-fn find<E: Entry>(what: &str, name: &str, all: &[E]) -> Result<E::Known, Unusable> {
+fn find<E: Entry>(what: &str, name: &str, all: &[E]) -> Result<E::Fields, Unusable> {
     match all.iter().find(|entry| entry.name() == name) {
-        _ if name.is_empty() => Ok(E::Known::default()),
+        _ if name.is_empty() => Ok(E::Fields::default()),
         Some(entry) => supported(entry),
         None => {
             let known: Vec<&str> = all.iter().map(Entry::name).collect();
@@ -402,15 +394,14 @@ fn find<E: Entry>(what: &str, name: &str, all: &[E]) -> Result<E::Known, Unusabl
     }
 }
 
-/// The known fields of an entry, unless it has one that only a later version supports.
-fn supported<E: Entry>(entry: &E) -> Result<E::Known, Unusable> {
-    let fields = entry.fields();
-    fields.unknown.check_supported(E::KIND.section(), &E::KIND.place(entry.name())).map_err(|reason| {
+/// The fields of an entry, unless it has one that only a later version supports.
+fn supported<E: Entry>(entry: &E) -> Result<E::Fields, Unusable> {
+    entry.check_supported().map_err(|reason| {
         Unusable::configured(format!(
             "configuration: {reason}. You can still use the other contexts in the configuration file"
         ))
     })?;
-    Ok(fields.known.clone())
+    Ok(entry.fields().clone())
 }
 
 fn chosen_regions(
@@ -458,10 +449,12 @@ fn parse_secret(text: &str, source: &str) -> Result<SecretName, Unusable> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Cluster, Context};
+    use crate::config::{Cluster, Config};
 
-    fn config() -> Config {
-        let mut config = Config { current_context: "c".to_owned(), ..Config::default() };
+    fn file() -> ConfigFile {
+        let mut file = ConfigFile::default();
+        file.config = Config { current_context: "c".to_owned(), ..Config::default() };
+        let config = &mut file.config;
         config.cluster_entry("k").server = "file:1, file:2".to_owned();
         config.operator_context = "o".to_owned();
         *config.context_entry("o") = Context {
@@ -479,18 +472,18 @@ mod tests {
         config.user_entry("u").token = Some(Hidden::new("file-token"));
         config.user_entry("u").region = Some("user-region".to_owned());
         config.user_entry("v").insecure_operator = Some("ops".to_owned());
-        config
+        file
     }
 
     fn merged(options: Options, vars: &[(&str, &str)]) -> Result<Settings, Unusable> {
         let var = |name: &str| vars.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-        Settings::merge(&options, &var, &config(), Side::Tenant)
+        file().settings(&options, &var, Side::Tenant)
     }
 
     fn token(settings: &Settings) -> String {
         match settings.credential("") {
             Ok(Credential::Token(token)) => token.expose().to_owned(),
-            Ok(Credential::Signer { .. }) => "a signer".to_owned(),
+            Ok(_) => "no fixed token".to_owned(),
             Err(failure) => failure.to_string(),
         }
     }
@@ -562,8 +555,7 @@ mod tests {
 
     #[test]
     fn a_missing_setting_is_an_error_only_when_needed() {
-        let empty =
-            Settings::merge(&Options::default(), &|_| None, &Config::default(), Side::Tenant).unwrap();
+        let empty = ConfigFile::default().settings(&Options::default(), &|_| None, Side::Tenant).unwrap();
         assert!(empty.endpoints().unwrap_err().to_string().contains("--server"));
         assert!(empty.regions().unwrap_err().to_string().contains("pi region list"));
         assert!(token(&empty).contains("set-credentials"));
@@ -596,7 +588,7 @@ mod tests {
     fn one_error_lists_all_missing_settings_with_advice() {
         let message = |vars: &[(&str, &str)]| {
             let var = |name: &str| vars.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-            let merged = Settings::merge(&Options::default(), &var, &Config::default(), Side::Tenant);
+            let merged = ConfigFile::default().settings(&Options::default(), &var, Side::Tenant);
             merged.unwrap().check().unwrap_err().to_string()
         };
         let all = message(&[]);
@@ -615,7 +607,7 @@ mod tests {
         let region = |side, context: Option<&str>| {
             let context = context.map(str::to_owned);
             let options = Options { context, ..Options::default() };
-            Settings::merge(&options, &|_| None, &config(), side).unwrap().regions().unwrap().clone()
+            file().settings(&options, &|_| None, side).unwrap().regions().unwrap().clone()
         };
         assert_eq!(region(Side::Operator, None), one("operator-region"));
         assert_eq!(region(Side::Tenant, None), one("file-region"));
@@ -625,10 +617,10 @@ mod tests {
     #[test]
     fn a_configured_cluster_name_overrides_the_discovered_one() {
         let name = |options: &Options, vars: &[(&str, &str)], change: fn(&mut Cluster)| {
-            let mut config = config();
-            change(config.cluster_entry("k"));
+            let mut file = file();
+            change(file.config.cluster_entry("k"));
             let var = |name: &str| vars.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-            Settings::merge(options, &var, &config, Side::Tenant).unwrap().cluster_name("answered")
+            file.settings(options, &var, Side::Tenant).unwrap().cluster_name("answered")
         };
         let none = Options::default();
         let named = |cluster: &mut Cluster| cluster.cluster_name = Some("own".to_owned());

@@ -113,7 +113,7 @@ impl Issued {
     pub(crate) fn credential(self, cluster: ClusterName) -> Credential {
         let source =
             IssuerTokens { issued: self, cluster, github: Github::default(), runner: Runner::default() };
-        Credential::Token(Token::from_source(Arc::new(source)))
+        Credential::Source(Arc::new(source))
     }
 }
 

@@ -43,7 +43,7 @@ impl Record {
     pub fn read(path: &Path) -> io::Result<Option<Self>> {
         match files::read_text(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            // Compatibility with 0.4.0: it wrote a sentence instead of TOML, which counts as an
+            // Stored data: a directory of 0.4.0 has a sentence instead of TOML, which counts as an
             // empty record.
             read => Ok(Some(toml::from_str(&read?).unwrap_or_default())),
         }

@@ -30,7 +30,7 @@ type OnStep<'a> = &'a mut (dyn FnMut(&str) + Send);
 /// A cluster of processes on this machine. Dropping it leaves them running.
 pub struct Cluster {
     state: State,
-    /// `None` for a cluster that an older version created, until `up` adds the keys.
+    /// `None` if the file is lost. The cluster can then still be stopped.
     operator: Option<Keys>,
     /// Keeps the ports that `up` chose for a new cluster reserved until this value is dropped.
     _ports: Option<ReservedPorts>,
@@ -219,10 +219,11 @@ impl Cluster {
         self.client_with(endpoints, Some(self.operator_keys()?.credential()), region)
     }
 
-    /// The operator's keys. Fails for a cluster of an older version until its next `up`.
+    /// The operator's keys.
     pub fn operator_keys(&self) -> Result<Keys> {
         let dir = shell_path(&self.state.spec.dir);
-        let missing = || format!("{dir} has no operator keys yet. To create them: `pi-dev up --dir {dir}`");
+        let missing =
+            || format!("{dir} has lost keys/operator.yaml. Create a new cluster in another directory");
         self.operator.clone().with_context(missing)
     }
 
@@ -453,7 +454,7 @@ fn within_seconds(seconds: u64) -> CallOptions {
     CallOptions { deadline: Some(Duration::from_secs(seconds)), ..CallOptions::default() }
 }
 
-/// Checks that an existing cluster matches `spec`, and adds the keys and kubelets that it lacks.
+/// Checks that an existing cluster matches `spec`, and adds the kubelets that it lacks.
 fn resume(mut state: State, spec: &Spec, progress: OnStep<'_>) -> Result<State> {
     let Spec { regions, nodes, gateways, .. } = &state.spec;
     let dir = spec.dir.display();
@@ -480,7 +481,7 @@ fn resume(mut state: State, spec: &Spec, progress: OnStep<'_>) -> Result<State> 
          Use --kubelets {kubelets} or more, or another --dir"
     );
 
-    state.ensure_keys()?;
+    state.ensure_certificates()?;
     if kubelets < spec.kubelets {
         state.add_kubelets(spec.kubelets)?;
         state.save()?;

@@ -55,7 +55,7 @@ fn file(dir: &Path, name: &str) -> PathBuf {
     dir.join("keys").join(format!("{name}.yaml"))
 }
 
-/// Reads the operator's keys. A cluster that an older version created has none.
+/// Reads the operator's keys. `None` if their file is missing.
 pub(crate) fn operator(dir: &Path) -> Result<Option<Keys>> {
     let path = file(dir, "operator");
     if path.exists() { read(&path).map(Some) } else { Ok(None) }

@@ -72,7 +72,7 @@ impl State {
         }
 
         let mut state = Self { spec, processes, bootstrapped: false, tenant_known: false, kubelets_known: 0 };
-        state.ensure_keys()?;
+        state.create_keys()?;
         state.write_configs()?;
         state.add_kubelets(state.spec.kubelets)?;
         Ok(state)
@@ -105,25 +105,21 @@ impl State {
         Ok(())
     }
 
-    /// Creates missing keys and renews expiring certificates. If keys were missing, as in a cluster
-    /// of an older version, this also rewrites the configuration files to name them.
-    pub(crate) fn ensure_keys(&self) -> Result<()> {
-        let mut is_first = credentials::operator(&self.spec.dir)?.is_none();
+    /// Creates the keys that an interrupted first `up` has not created yet.
+    fn create_keys(&self) -> Result<()> {
         credentials::make_operator(&self.spec.dir)?;
-        if let Some(ca) = self.ca() {
-            is_first |= !ca.exists();
-            pki::ensure(&self.spec.dir, &self.processes)?;
-        }
-
         for region in &self.spec.regions {
             let files = ["seal key-file", "audit names-key"].into_iter().zip(self.key_files(region.as_str()));
             for (command, file) in files.filter(|(_, file)| !file.exists()) {
-                is_first = true;
                 run_offline(command, &[file.as_ref()], region.as_str())?;
             }
         }
+        self.ensure_certificates()
+    }
 
-        if is_first { self.write_configs() } else { Ok(()) }
+    /// Creates missing certificates, and renews expiring ones.
+    pub(crate) fn ensure_certificates(&self) -> Result<()> {
+        if self.spec.insecure_plaintext { Ok(()) } else { pki::ensure(&self.spec.dir, &self.processes) }
     }
 
     /// The key files that a region's nodes share: the seal key, and the key for audit trail names.

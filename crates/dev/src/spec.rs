@@ -23,7 +23,7 @@ const REGIONS_MAX: usize = 32;
 /// Maximum number of kubelets per region. They need no ports.
 const KUBELETS_MAX: u64 = 10;
 
-/// Default number of kubelets per region. A cluster of an older version gets them at its next `up`.
+/// Default number of kubelets per region.
 const fn kubelets_default() -> u64 {
     1
 }

@@ -50,8 +50,6 @@ fn set_outdated(region: &Region, outdated: &[String]) {
         let advice = "run `pi cluster deploy -f FILE` with the current cluster file. \
              Without one, set `seeds` to the members' addresses and reload the gateway";
         tracing::warn!(
-            // Compatibility with 0.11.1: log filters may name this target.
-            target: "pi_gateway::seed_check",
             region = region.name(),
             ?outdated,
             ?members,
@@ -64,8 +62,7 @@ fn set_outdated(region: &Region, outdated: &[String]) {
 /// may be a DNS name or a load balancer.
 async fn contacts_without_member(region: &Region) -> Vec<String> {
     let members = region.route().nodes.clone();
-    // Compatibility with 0.1.0: its nodes answer with id 0.
-    let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
+    let is_member = |id| members.iter().any(|member| member.id == id);
     // A contact that equals a member's address needs no poll. `others` are the remaining contacts,
     // so if they are fewer than the configured ones, at least one contact is a member's address.
     let others = region.other_contacts(&members);

@@ -20,7 +20,7 @@ use pi_proto::raft::v1::GetMembersResponse;
 #[derive(Default)]
 pub(crate) struct Groups {
     /// The followed group's id. Empty before the region is formed.
-    /// Compatibility with 0.1.0: it is also empty for data of that release.
+    /// Stored data: it is also empty for a region that 0.1.0 formed.
     followed: Bytes,
     /// The addresses at which a node of the followed group has answered.
     addresses: BTreeSet<String>,

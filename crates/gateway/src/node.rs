@@ -113,7 +113,7 @@ impl Node {
     }
 
     /// Like [`Node::send`], but always over the same connection.
-    /// Compatibility with 0.4.0: its nodes count their gateways by the connections that poll them.
+    /// If that one breaks, every poll then fails, and not only some.
     pub(crate) async fn poll(&self, path: &PathAndQuery, body: &Bytes) -> NodeAnswer {
         self.send_over(&self.links[0], path, &HeaderMap::new(), body, || {}).await
     }

@@ -244,9 +244,7 @@ fn check_contacts(seen: &Inspection, region: Region<'_>) -> Vec<Alarm> {
 
 /// Describes each clock's offset from the earliest one, if the skew exceeds the tolerance.
 fn clocks_differ(seen: &Inspection) -> Option<String> {
-    // Compatibility with 0.1.0: its nodes do not report their clock.
-    let clocks: Vec<_> =
-        seen.answering().map(|(id, status)| (id, status.clock_ms)).filter(|(_, clock)| *clock != 0).collect();
+    let clocks: Vec<_> = seen.answering().map(|(id, status)| (id, status.clock_ms)).collect();
     let (first, first_ms) = *clocks.iter().min_by_key(|(_, clock)| clock)?;
     // The nodes read their clocks up to one status timeout apart.
     let tolerated_ms = TOLERATED_MS + PEER_TIMEOUT.as_millis() as i64;

@@ -18,12 +18,8 @@ pub(crate) fn check_node(
     now_ms: i64,
 ) -> Option<Alarm> {
     // Without TLS, the expiry is 0.
-    // Compatibility with 0.3.0: its nodes report no time for the warning.
     let end_ms = Some(status.certificate_end_ms).filter(|end_ms| *end_ms != 0)?;
-    let expiry = match status.certificate_warn_ms {
-        0 => Expiry::ending_at(end_ms),
-        warn_ms => Expiry { end_ms, warn_ms },
-    };
+    let expiry = Expiry { end_ms, warn_ms: status.certificate_warn_ms };
 
     expiry.is_near(now_ms).then(|| {
         let text = text("node", &id.to_string(), end_ms.saturating_sub(now_ms), status.loaded.as_ref());
@@ -57,7 +53,7 @@ fn text(kind: &str, name: &str, left_ms: i64, loaded: Option<&Loaded>) -> String
         let ago = span(left_ms.saturating_neg());
         format!("expired {ago} ago. New connections fail, and the {kind} may fail to restart")
     };
-    // Compatibility with 0.13.0: its servers do not name the certificate.
+    // An expiry may have no name.
     let which = match loaded.filter(|it| !it.first_to_expire.is_empty()) {
         Some(loaded) => format!("It is {}", loaded.first_to_expire),
         None => format!("Check both the {kind} certificate and the CA certificate"),

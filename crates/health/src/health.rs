@@ -1,8 +1,8 @@
 //! One picture of a region's health: what each node can do, and how fast its parts and links are.
 //!
-//! The rules in `tolerance.rs`, `leadership.rs` and `slow.rs` read only this picture. It fills in
-//! values that older releases do not report. A node that lacks CPU makes its disks and links seem
-//! slow, so its waits for a CPU are subtracted from their times.
+//! The rules in `tolerance.rs`, `leadership.rs` and `slow.rs` read only this picture. A node that
+//! lacks CPU makes its disks and links seem slow, so its waits for a CPU are subtracted from their
+//! times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -96,7 +96,6 @@ pub struct Limits {
 
 impl Limits {
     /// What the node with this status can do. Each node judges itself.
-    /// Compatibility with 0.3.0: its nodes do not, so others judge them by their status.
     pub fn abilities(self, status: &StatusResponse, now_ms: i64) -> Abilities {
         let speed = status.speed.clone().unwrap_or_default();
         let log = speed.log_disk.unwrap_or_default();
@@ -135,6 +134,7 @@ pub fn brief(status: StatusResponse) -> StatusResponse {
         disk_free_bytes: status.disk_free_bytes,
         certificate_end_ms: status.certificate_end_ms,
         drained: status.drained,
+        // Rolling upgrade from 0.14.0: its nodes read `gateway_reach.missing` only for these nodes.
         out_of_reach: status.out_of_reach,
         speed: status.speed,
         gateway_reach: status.gateway_reach,
@@ -280,7 +280,6 @@ impl NodeHealth {
     }
 
     /// The latest sync of the slower disk.
-    /// Compatibility with 0.2.0: its nodes report none, which gives 0.
     pub(crate) fn slowest_sync_ms(&self) -> u64 {
         disks(&self.speed).into_iter().map(|(_, disk)| disk.latest_ms).max().unwrap_or_default()
     }
@@ -299,14 +298,10 @@ pub(crate) fn vote_ms(speed: &Speed) -> u64 {
 /// count the same gateway, so this takes the highest count of `missing`, not the sum. If node `id`
 /// reports no count of `reaching`, the other gateways of that same report count as reaching it.
 fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
-    let complaints = heard.values().filter(|status| status.out_of_reach.contains(&id));
-    let counts = complaints.map(|status| match &status.gateway_reach {
-        Some(reach) => {
-            let missing = reach.missing.get(&id).copied().unwrap_or(1);
-            (missing, reach.reaching.saturating_sub(missing))
-        }
-        // Compatibility with 0.2.0: its nodes do not count gateways.
-        None => (1, 0),
+    let reports = || heard.values().filter_map(|status| status.gateway_reach.as_ref());
+    let counts = reports().filter_map(|reach| {
+        let missing = *reach.missing.get(&id)?;
+        Some((missing, reach.reaching.saturating_sub(missing)))
     });
     let (missing, reaching) = counts.max().unwrap_or_default();
 
@@ -315,8 +310,7 @@ fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
     let reaching = own.map_or(reaching, |own| own.reaching);
 
     // The node that hears most gateways has the best median.
-    let reports = heard.values().filter_map(|status| status.gateway_reach.as_ref());
-    let measured = reports.filter_map(|reach| Some((reach.reaching, *reach.round_trip_ms.get(&id)?)));
+    let measured = reports().filter_map(|reach| Some((reach.reaching, *reach.round_trip_ms.get(&id)?)));
     Gateways { reaching, missing, round_trip_ms: measured.max().map(|(_, ms)| ms) }
 }
 

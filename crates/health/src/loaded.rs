@@ -26,7 +26,6 @@ pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
 
 /// A leader encrypts the region's seeds with the first key of its key file. A node without that key
 /// cannot decrypt them after a restart. A KMS reports no keys.
-/// Compatibility with 0.4.0: its nodes report none either.
 fn check_seal_keys(seen: &Inspection) -> Option<Alarm> {
     let nodes = seen.answering().filter_map(|(id, status)| Some((id, &status.seal.as_ref()?.key_ids)));
     let nodes: Vec<_> = nodes.filter(|(_, keys)| !keys.is_empty()).collect();

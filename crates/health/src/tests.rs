@@ -10,7 +10,7 @@ mod thresholds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pi_proto::admin::v1::{AuditStatus, SealStatus, StatusResponse};
+use pi_proto::admin::v1::{AuditStatus, GatewayReach, SealStatus, StatusResponse};
 use pi_proto::alarm::Name;
 use pi_proto::reason;
 use pi_raft::{Member, Members, NodeId, StoreId, Timing};
@@ -38,7 +38,9 @@ fn healthy(id: NodeId, last_log_index: u64) -> StatusResponse {
         applied_index: last_log_index,
         state_digest: format!("state at {last_log_index}"),
         disk_free_bytes: 1 << 40,
+        clock_ms: NOW_MS,
         certificate_end_ms: NOW_MS + 300 * DAY_MS,
+        certificate_warn_ms: NOW_MS + 279 * DAY_MS,
         audit: Some(AuditStatus { state: "working".into(), ..AuditStatus::default() }),
         seal: Some(SealStatus { state: "healthy".into(), opens: true, seals: true, ..SealStatus::default() }),
         ..StatusResponse::default()
@@ -80,6 +82,17 @@ fn with(change: impl FnOnce(&mut StatusResponse)) -> Inspection {
     let mut seen = three();
     change(seen.nodes[1].status.as_mut().unwrap());
     seen
+}
+
+/// Three nodes, of which node 2 warns that its certificate ends in `left_ms`.
+fn with_certificate(left_ms: i64) -> Inspection {
+    with(|it| (it.certificate_end_ms, it.certificate_warn_ms) = (NOW_MS + left_ms, NOW_MS - DAY_MS))
+}
+
+/// Lets the only gateway report to this node that it misses node `id`.
+fn report_missing(status: &mut StatusResponse, id: NodeId) {
+    let missing = [(id, 1)].into();
+    status.gateway_reach = Some(GatewayReach { reaching: 1, missing, ..GatewayReach::default() });
 }
 
 /// The node that `pi cluster transfer-leader` would choose, or whether it would accept `wanted`.
@@ -127,7 +140,7 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     });
     let clock =
         |ahead_ms: i64| all(&|id, status| status.clock_ms = NOW_MS + if id == 2 { ahead_ms } else { 0 });
-    let table: [(Inspection, &[&str]); 53] = [
+    let table: [(Inspection, &[&str]); 51] = [
         (issuers::changed(|_| {}), &[]),
         (issuers::failing(NOW_MS + 1), &["ISSUER_UNREACHABLE 2"]),
         (issuers::failing(NOW_MS), &["ISSUER_KEYS_MISSING 2"]),
@@ -168,8 +181,6 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
         (with(|status| status.disk_free_bytes = (1 << 30) - 1), &["DISK_LOW 2"]),
         (full(&[2]), &["DISK_FULL 2", "UNFIT_TO_LEAD 2"]),
         (full(&[2, 3]), &["DISK_FULL 0", "DISK_FULL 2", "UNFIT_TO_LEAD 2", "DISK_FULL 3", "UNFIT_TO_LEAD 3"]),
-        (with(|status| status.certificate_end_ms = NOW_MS + 20 * DAY_MS), &["CERTIFICATE_ENDS 2"]),
-        (with(|status| status.certificate_end_ms = NOW_MS + 21 * DAY_MS + 1), &[]),
         (with(|status| status.certificate_end_ms = 0), &[]),
         (with(|it| (it.certificate_end_ms, it.certificate_warn_ms) = (NOW_MS + DAY_MS, NOW_MS + 1)), &[]),
         (with(|status| status.certificate_warn_ms = NOW_MS + 1), &[]),
@@ -198,13 +209,17 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
             ],
         ),
         (
-            all(&|id, status| status.out_of_reach = if id == 2 { vec![] } else { vec![2] }),
+            all(&|id, status| {
+                if id != 2 {
+                    report_missing(status, 2)
+                }
+            }),
             &["UNFIT_TO_LEAD 2"],
         ),
         (clock(5_000), &[]),
         (clock(DAY_MS), &["CLOCKS_DIFFER 0"]),
         (clock(-DAY_MS), &["CLOCKS_DIFFER 0"]),
-        (with(|status| status.certificate_end_ms = NOW_MS - 1), &["CERTIFICATE_ENDS 2", "UNFIT_TO_LEAD 2"]),
+        (with_certificate(-1), &["CERTIFICATE_ENDS 2", "UNFIT_TO_LEAD 2"]),
     ];
     let mut met = BTreeSet::new();
     for (at, (seen, expected)) in table.iter().enumerate() {
@@ -221,7 +236,6 @@ fn assert_links_exist(remedy: &str) {
     for link in remedy.split("/usr/share/doc/pi-secrets/").skip(1) {
         let link = link.split(')').next().unwrap();
         let (page, section) = link.split_once('#').unwrap_or((link, ""));
-        assert_ne!(page, "operating/bad-days.md", "that page only serves older programs");
 
         let dir = std::env::var("CARGO_MANIFEST_DIR").unwrap();
         let text = std::fs::read_to_string(format!("{dir}/../../docs/{page}")).unwrap();
@@ -367,7 +381,7 @@ fn the_successor_is_the_fit_voter_with_the_longest_log() {
 fn the_worst_defect_decides_the_successor() {
     // A gateway cannot reach node 2. Node 3 has a full disk and cannot write its audit trail.
     let mut seen = three();
-    seen.nodes[0].status.as_mut().unwrap().out_of_reach = vec![2];
+    report_missing(seen.nodes[0].status.as_mut().unwrap(), 2);
     let third = seen.nodes[2].status.as_mut().unwrap();
     third.disk_free_bytes = 1 << 28;
     third.audit =
@@ -383,7 +397,7 @@ fn the_worst_defect_decides_the_successor() {
 
 #[test]
 fn data_lost_names_the_node_whose_store_changed() {
-    // The text of release 0.2.0. Both peers refuse the inspecting node.
+    // Both peers refuse the inspecting node.
     let text = "node 1 became a member with store a and is now store b: its data directory was replaced";
     let mut seen = three();
     for peer in &mut seen.nodes[1..] {

@@ -43,7 +43,6 @@ pub(crate) async fn missing(reason: &str, regions: &Regions) {
 
 /// Names the regions from which a pull would not get the login, each with its cause. This line
 /// comes before the explanation.
-/// Compatibility with 0.6.2: its `pi` keeps only the last line of JSON.
 pub(crate) fn failover_faults(faults: &[String]) {
     errln!("{}", json!({"failoverFaults": faults}));
 }

@@ -2,7 +2,6 @@
 //!
 //! The leader applies this rule to a drain. `pi` applies it too, because a rollout restarts a
 //! region of one or two nodes without a drain.
-//! Compatibility with 0.6.0: its leaders do not apply the rule, so only `pi` does.
 
 use crate::admin::v1::{Alarm, InspectRegionResponse, StatusResponse};
 use crate::alarm::Name;

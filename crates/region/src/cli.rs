@@ -4,7 +4,6 @@ mod audit;
 mod backup;
 mod cert;
 mod describe;
-mod log;
 mod pod;
 mod seal;
 mod setup;
@@ -21,7 +20,6 @@ use pi_runtime::{config, console, errln, process, reload, server};
 use self::backup::{Recover, Restore};
 use self::cert::Cert;
 use self::describe::Describe;
-use self::log::with_node_targets;
 use self::pod::Pod;
 use self::seal::Seal;
 use self::setup::{Generate, Install, Rotate};
@@ -120,7 +118,7 @@ fn run(command: Command) -> anyhow::Result<()> {
     let setup = source.config.as_deref().map(crate::setup::of).unwrap_or_default();
     let mut config = loaded.check()?;
     config.setup = setup;
-    let level = server::prepare("pi-region", &with_node_targets(&config.plain.log))?;
+    let level = server::prepare("pi-region", &config.plain.log)?;
     let Command::Serve(source) = command else {
         return node::init(&config).inspect_err(|_| {
             if let Err(advice) = crate::backup::check_owner(&config.plain.data_dir) {
@@ -136,7 +134,7 @@ fn run(command: Command) -> anyhow::Result<()> {
             Ok(new)
         };
         reload::on_hangup(&config.plain, RELOADED, load, move |new| {
-            level.set(&with_node_targets(&new.log));
+            level.set(&new.log);
             issuers.send_replace(new.issuers.clone());
         })?;
         node::serve(config, shutdown).await

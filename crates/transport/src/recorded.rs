@@ -63,8 +63,8 @@ impl fmt::Debug for Recorded {
 
 /// The one of `candidate` and `voter` whose store would have to be among `stores`, and is not.
 fn unrecorded(stores: &BTreeMap<NodeId, StoreId>, candidate: NodeId, voter: NodeId) -> Option<NodeId> {
-    // Compatibility with 0.2.0: it restores a region with all its voters, and records only one
-    // store. That node must win one election before it can record the others.
+    // Stored data: a restore with all voters records only one store. That node must win one
+    // election before it can record the others.
     if stores.keys().all(|id| *id == candidate) {
         return None;
     }

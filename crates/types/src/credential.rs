@@ -194,8 +194,8 @@ pub enum Grant {
     #[n(3)]
     Operator,
     /// A user of one tenant with restrictions.
-    /// Compatibility with 0.2.0: it is a variant of its own to make that release refuse it. That
-    /// release would skip a new field of [`Self::Tenant`].
+    /// Stored data: since log format 8, this is a variant of its own, and no field of
+    /// [`Self::Tenant`].
     #[n(4)]
     Restricted {
         /// The user's tenant.

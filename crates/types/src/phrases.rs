@@ -7,8 +7,6 @@
 pub const INVALID_CREDENTIAL: &str = "invalid credential: check the access key and the secret key";
 /// From a node: starts the cause if the caller's credential is disabled.
 pub const DISABLED_CREDENTIAL: &str = "this credential is disabled";
-/// From a node: starts the refusal of a token from the future, before a number of seconds.
-pub const TOKEN_BEGINS_IN: &str = "the token begins in";
 /// From a node: stands for the credential in the audience that a token must have.
 pub const ANY_ACCESS_KEY: &str = "ACCESS_KEY";
 /// From a node: follows the id of a member whose data directory was replaced.
@@ -33,8 +31,6 @@ pub const NO_CHANGE_BY_ATTEMPT: &str = "nothing changed";
 pub const NO_CHANGE: &str = "Nothing was changed";
 /// [`NO_CHANGE`] inside a sentence.
 pub const NO_CHANGE_CLAUSE: &str = "nothing was changed";
-/// From `docker-credential-pi list`: stands between a registry and the cause.
-pub const LEFT_OUT: &str = "is left out:";
 /// Stored with a pod: its machine sends no heartbeats.
 pub const MACHINE_SILENT: &str = "has not been heard of";
 /// Stored with a pod: its status is unknown.
@@ -57,7 +53,6 @@ mod tests {
     fn released_phrases_do_not_change() {
         assert_eq!(INVALID_CREDENTIAL, "invalid credential: check the access key and the secret key");
         assert_eq!(DISABLED_CREDENTIAL, "this credential is disabled");
-        assert_eq!(TOKEN_BEGINS_IN, "the token begins in");
         assert_eq!(ANY_ACCESS_KEY, "ACCESS_KEY");
         assert_eq!(JOINED_WITH_STORE, "became a member with store");
         assert_eq!(LOGINS_PATH, "payload.auths");
@@ -69,7 +64,6 @@ mod tests {
         assert_eq!(NO_CHANGE_BY_ATTEMPT, "nothing changed");
         assert_eq!(NO_CHANGE, "Nothing was changed");
         assert_eq!(NO_CHANGE_CLAUSE, "nothing was changed");
-        assert_eq!(LEFT_OUT, "is left out:");
         assert_eq!(MACHINE_SILENT, "has not been heard of");
         assert_eq!(POD_UNKNOWN, "what became of the pod is unknown");
         assert_eq!(POD_UNBOUND, "waits to be bound to a machine");

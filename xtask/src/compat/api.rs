@@ -16,13 +16,39 @@ use crate::{rustdoc, step};
 pub const PACKAGE: &str = "pi-client";
 /// The crate of that package.
 const CLIENT: &str = "pi_client";
-/// The definition of the function that `docs/api.md` promises too. It exposes `Login`, whose
-/// deprecated alias is covered by `crates/client/tests/client/literals.rs`.
+/// The definition of the function that `docs/api.md` promises too. It exposes `Login`.
 const PAYLOAD_WRITER: &str = "pi_types::docker_config::write::write";
 /// The crate that is generated from the `.proto` files.
 const GENERATED: &str = "pi_proto";
 /// What a new field, enum value or RPC causes in [`GENERATED`]. Protocol buffers allow these.
 const ADDITIONS: [&str; 3] = ["constructible_struct_adds_field", "enum_variant_added", "trait_method_added"];
+
+/// The breaks that the changelog lists: the tool's lint, and the items as its report names them.
+/// Rolling upgrade from 0.14.0: these are the differences from that release.
+const INTENDED: &[(&str, &[&str])] = &[
+    ("constructible_struct_adds_field", &["field Cluster.proxy_url"]),
+    ("enum_marked_non_exhaustive", &["enum Credential"]),
+    ("enum_missing", &["enum pi_client::EntryKind"]),
+    ("enum_variant_missing", &["variant Kind::SeveralCredentialsForImage"]),
+    ("function_missing", &["function pi_client::config::load"]),
+    (
+        "inherent_method_missing",
+        &[
+            "Config::parse",
+            "ConfigFile::copy_unknown_fields",
+            "ConfigFile::keyless",
+            "ConfigFile::redacted",
+            "ConfigFile::set_keyless",
+            "ConfigFile::set_user",
+            "ConfigFile::to_yaml",
+            "Settings::merge",
+            "Token::from_source",
+            "Token::source",
+        ],
+    ),
+    ("pub_module_level_const_missing", &["SEVERAL_CREDENTIALS_FOR_IMAGE"]),
+    ("struct_marked_non_exhaustive", &["struct Cluster", "struct Config", "struct Context", "struct User"]),
+];
 
 /// The options with which cargo-semver-checks itself runs rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
@@ -67,16 +93,36 @@ pub fn compare(tool: &Path, released: &Path, current: &Path) -> Result<()> {
     }
 
     if !broken.is_empty() {
-        bail!("the released API is broken in {}. Add the new API beside the old one", broken.join(", "));
+        bail!(
+            "the released API is broken in {}. If users gain from that, list it in the changelog and in `INTENDED`",
+            broken.join(", ")
+        );
     }
     Ok(())
 }
 
 /// Whether the tool's report about a crate has failures, and all of them are allowed.
 fn has_only_allowed_failures(name: &str, report: &str) -> bool {
-    let failed = report.lines().filter_map(|line| line.strip_prefix("--- failure ")?.split(':').next());
-    let failed: Vec<&str> = failed.collect();
-    name == GENERATED && !failed.is_empty() && failed.iter().all(|lint| ADDITIONS.contains(lint))
+    let mut failures = report.split("--- ").filter_map(|section| section.strip_prefix("failure ")).peekable();
+    failures.peek().is_some() && failures.all(|failure| is_allowed(name, failure))
+}
+
+/// Whether a section of the report, which begins with its lint, names only allowed changes.
+fn is_allowed(name: &str, failure: &str) -> bool {
+    let lint = failure.split(':').next().unwrap_or_default();
+    if name == GENERATED && ADDITIONS.contains(&lint) {
+        return true;
+    }
+
+    let Some((_, intended)) = INTENDED.iter().find(|(of, _)| *of == lint) else { return false };
+    let Some((_, places)) = failure.split_once("Failed in:") else { return false };
+
+    // A line names the item, and then its file.
+    let is_intended = |line: &str| {
+        let item = line.split(" in ").next().unwrap_or_default();
+        intended.contains(&item.trim_end_matches(", previously"))
+    };
+    places.lines().map(str::trim).filter(|line| !line.is_empty()).all(is_intended)
 }
 
 #[cfg(test)]
@@ -92,5 +138,19 @@ mod tests {
         assert!(!has_only_allowed_failures(CLIENT, added));
         assert!(!has_only_allowed_failures(GENERATED, &format!("{added}{removed}")));
         assert!(!has_only_allowed_failures(GENERATED, ""), "the tool itself failed");
+    }
+
+    #[test]
+    fn an_intended_break_excuses_no_other() {
+        let report = |lint: &str, items: &[&str]| {
+            let lines =
+                Vec::from_iter(items.iter().map(|item| format!("  {item}, previously in file a.rs:1\n")));
+            format!("--- failure {lint}: text ---\n\nDescription:\ntext\n\nFailed in:\n{}\n", lines.concat())
+        };
+        for (lint, items) in INTENDED {
+            assert!(has_only_allowed_failures(CLIENT, &report(lint, items)));
+            assert!(!has_only_allowed_failures(CLIENT, &report(lint, &[items[0], "Client::create"])));
+            assert!(!has_only_allowed_failures(CLIENT, &report("trait_missing", items)));
+        }
     }
 }

@@ -41,14 +41,12 @@ fn every_release_in_the_changelog_has_the_same_headings() {
     }
 }
 
-/// The decision records have an index of their own. `bad-days.md` only forwards the readers whom
-/// released programs send there.
+/// The decision records have an index of their own.
 #[test]
 fn the_index_lists_every_page_of_the_manual() {
     let index = read("docs/README.md");
     let pages = documents().into_iter().filter_map(|(path, _)| Some(path.strip_prefix("docs/")?.to_owned()));
     let pages = pages.filter(|page| page != "README.md" && !page.starts_with("adr/"));
-    let pages = pages.filter(|page| page != "operating/bad-days.md");
     let is_listed = |page: &str| [')', '#'].iter().any(|end| index.contains(&format!("]({page}{end}")));
     report("docs/README.md", pages.filter(|page| !is_listed(page)).collect());
 }

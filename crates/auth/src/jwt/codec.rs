@@ -17,7 +17,7 @@ use crate::AccessKeyId;
 /// The only accepted algorithm.
 pub(super) const ALGORITHM: &str = "EdDSA";
 /// The fully specified name of the same algorithm.
-/// Compatibility with 0.1.0: its regions refuse it, so it is only read.
+/// Other programs may sign with it. Ours write [`ALGORITHM`].
 const ALGORITHM_ALIAS: &str = "Ed25519";
 /// The length of an Ed25519 signature.
 const SIGNATURE_BYTES: usize = 64;

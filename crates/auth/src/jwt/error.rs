@@ -5,7 +5,7 @@
 //! suggests no command, because the caller may be a program. [`Error::cause`] is the exact reason,
 //! for audit, logs and metrics.
 
-use pi_types::phrases::{DISABLED_CREDENTIAL, INVALID_CREDENTIAL, TOKEN_BEGINS_IN};
+use pi_types::phrases::{DISABLED_CREDENTIAL, INVALID_CREDENTIAL};
 
 use super::{Audience, LIFETIME_S_MAX, OWN_TOKEN_BYTES_MAX, SKEW_S_MAX};
 
@@ -55,7 +55,6 @@ pub enum Error {
     #[error(transparent)]
     Issuer(#[from] crate::oidc::Error),
     /// The token is for another region or cluster.
-    // Compatibility with 0.1.0: its clients match "the token is for ".
     #[error("the token is for {token}, but this region is {here}: sign a token for this region")]
     WrongAudience {
         /// The token's audience.
@@ -77,7 +76,7 @@ pub enum Error {
     },
     /// The token is not valid yet, even allowing for clock skew.
     #[error(
-        "{TOKEN_BEGINS_IN} {ahead_s} s, so it is not valid yet (the allowed clock skew is {SKEW_S_MAX} s)"
+        "the token begins in {ahead_s} s, so it is not valid yet (the allowed clock skew is {SKEW_S_MAX} s)"
     )]
     NotYetValid {
         /// Seconds until `iat` or `nbf`, whichever is later.

@@ -47,7 +47,7 @@ impl Kind {
                 Some("a number, not a name. GitLab shows it in the settings of the project, group or user")
             }
             // Refuse only what looks like a misspelt service account.
-            // Compatibility with 0.3.0: it accepts a plain name, so that must stay valid.
+            // Stored data: a credential of 0.3.0 may have a plain name, so that must stay valid.
             (Self::Kubernetes, "sub") if !is_account && value.contains([':', '/']) => {
                 Some("system:serviceaccount:NAMESPACE:NAME")
             }

@@ -8,7 +8,7 @@ use pi_client::admin::{self, MemberChange};
 use pi_types::RegionName;
 
 use super::wait::{RetryDeadline, cause_of};
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::hint::Audience;
 use crate::runner::Done;
 use crate::session::{Completion, Region};
@@ -97,16 +97,6 @@ pub(super) async fn transfer_leader(region: Region<'_>, to: Option<u64>) -> Resu
 
 /// Prepares a node for a restart.
 pub(super) async fn drain(region: Region<'_>, node_id: u64) -> Result<Done> {
-    // Compatibility with 0.6.0: its leader drains a node that cannot restart, and an upgrade
-    // reaches the leader last.
-    match region.inspect().await {
-        Ok(status) => pi_proto::restart::check(&status, node_id)
-            .map_err(|why| Failure::local(format!("region {region}: {why}")))?,
-        Err(failure) if failure.retryable() => return Err(failure),
-        // The drain's own refusal names the permission that it needs.
-        Err(_) => {}
-    }
-
     let validate_only = region.cx().dry_run.is_set();
     let request = admin::DrainNodeRequest { region: region.to_string(), node_id, validate_only };
     let leader = region.change(Completion::Typed, Client::drain_node, request).await?.leader_id;

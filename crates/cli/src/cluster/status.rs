@@ -13,7 +13,6 @@ use crate::failure::{Cause, EXIT_ALARMED, EXIT_WARNED, Failure, Result};
 use crate::hint::Audience;
 use crate::output::{Table, age, bytes, timestamp};
 use crate::print::{Envelope, Report};
-use crate::release;
 use crate::session::{Region, Session};
 
 /// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
@@ -87,7 +86,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, cx: &Context) -> Stri
         .column("CERTIFICATE", reported(certificate))
         .column("AUDIT", reported(|status| status.audit.clone().unwrap_or_default().state))
         .column("SEAL", reported(|status| status.seal.clone().unwrap_or_default().state))
-        .column("VERSION", reported(|status| release::from_status(status).to_owned()))
+        .column("VERSION", reported(|status| status.version.clone()))
         .column("ADDRESS", |node| node.member.clone().unwrap_or_default().raft_address);
     let mut text = format!("Region {name}: leader {leader}, term {}; {survives}\n", region.term);
     text += &table.render();
@@ -106,7 +105,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, cx: &Context) -> Stri
 /// A note on the next step of an unfinished upgrade. It is no alarm: the region is healthy.
 fn upgrade_note(name: &RegionName, region: &InspectRegionResponse) -> Option<String> {
     let statuses: Vec<_> = region.nodes.iter().flat_map(|node| &node.status).collect();
-    let releases: BTreeSet<_> = statuses.iter().map(|status| release::from_status(status)).collect();
+    let releases: BTreeSet<_> = statuses.iter().map(|status| status.version.as_str()).collect();
     if releases.len() > 1 {
         return Some(format!(
             "note: the nodes of {name} run different versions ({}). To continue the upgrade, see \
@@ -178,8 +177,7 @@ fn node_value(region: &InspectRegionResponse, node: NodeReport) -> Value {
     };
 
     value["role"] = json!(status.role);
-    value["version"] = json!(release::from_status(&status));
-    value["reportedVersion"] = json!(status.version);
+    value["version"] = json!(status.version);
     value["logFormat"] = json!(status.log_format);
     value["regionLogFormat"] = json!(status.region_log_format);
     value["term"] = json!(status.term);

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use pi_auth::pki::TrustedCas;
-use pi_client::EntryKind;
 use pi_client::config::{Cluster, NamedCluster, NamedContext, NamedUser};
 use pi_client::settings::{Authority, given};
 use pi_types::terminal::shell_word;
@@ -18,7 +17,7 @@ use zeroize::Zeroizing;
 use self::keyless::Consent;
 use self::user::SetCredentialsArgs;
 use crate::args::{Format, formats};
-use crate::config::{Config, ConfigFile, edit, load, load_current, secrets_of};
+use crate::config::{Config, edit, load, load_current, secrets_of};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
 use crate::hint::Audience;
@@ -122,7 +121,7 @@ pub(crate) enum ConfigCommand {
 pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
     let (loaded, _) = load_current(cx)?;
     let message = match command {
-        ConfigCommand::View { output, raw } => return view(&loaded, output, raw, cx),
+        ConfigCommand::View { output, raw } => return view(&loaded.config, output, raw, cx),
         ConfigCommand::GetContexts { output, no_headers } => {
             return get_contexts(&loaded.config, output, no_headers, cx);
         }
@@ -130,7 +129,7 @@ pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
         ConfigCommand::SetCredentials(args) => user::set_credentials(&args, cx)?,
         ConfigCommand::Import { file, allow_exec } => {
             let source = read_import(&file, Consent::from_flag(allow_exec), cx)?;
-            edit(cx, |target, path| import(target, path, &source, cx))?
+            edit(cx, |target, path| import(&mut target.config, path, source, cx))?
         }
         ConfigCommand::SetCluster { name } => edit(cx, |file, _| set_cluster(&mut file.config, &name, cx))?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
@@ -202,14 +201,14 @@ fn delete_context(config: &mut Config, name: &str, path: &Path, cx: &Context) ->
     Ok(format!("deleted context {name} from {file}"))
 }
 
-fn view(file: &ConfigFile, output: Option<Format>, raw: bool, cx: &Context) -> Result {
-    let shown = if raw { file.clone() } else { file.redacted() };
+fn view(config: &Config, output: Option<Format>, raw: bool, cx: &Context) -> Result {
+    let shown = if raw { config.clone() } else { config.redacted() };
     let text = match output {
         Some(Format::Json) => Zeroizing::new(output::json(&shown)?),
         _ => shown.to_yaml()?,
     };
 
-    if raw && !secrets_of(&file.config).is_empty() {
+    if raw && !secrets_of(config).is_empty() {
         key_output::check_output_untracked(cx)?;
         key_output::print(&text, cx);
     } else {
@@ -247,7 +246,7 @@ fn current_context(config: &Config) -> Result<String> {
 }
 
 /// Reads a file to import, and gets the user's consent to its login commands.
-fn read_import(file: &Path, consent: Consent, cx: &Context) -> Result<ConfigFile> {
+fn read_import(file: &Path, consent: Consent, cx: &Context) -> Result<Config> {
     pi_runtime::misplaced::check_path(file).map_err(|why| Failure::local(why.to_string()))?;
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
@@ -258,7 +257,7 @@ fn read_import(file: &Path, consent: Consent, cx: &Context) -> Result<ConfigFile
     // Refuse unsupported fields: merging into an equal-looking entry would drop their restriction.
     source.check_all_supported().map_err(|reason| Failure::local(format!("{}: {reason}", file.display())))?;
 
-    let other = &source.config;
+    let other = source.config;
     if other.contexts.is_empty() && other.users.is_empty() && other.clusters.is_empty() {
         return Err(Failure::local(format!(
             "nothing to import: {} contains no cluster, user or context",
@@ -266,23 +265,22 @@ fn read_import(file: &Path, consent: Consent, cx: &Context) -> Result<ConfigFile
         )));
     }
 
-    let servers: Vec<&str> = source.config.clusters.iter().map(|entry| &*entry.cluster.server).collect();
-    for NamedUser { name, .. } in &other.users {
-        let keyless = source.keyless(name);
+    let servers: Vec<&str> = other.clusters.iter().map(|entry| &*entry.cluster.server).collect();
+    for NamedUser { name, user } in &other.users {
+        let keyless = user.keyless();
         keyless.check().map_err(|why| Failure::local(format!("{}: user {name:?}: {why}", file.display())))?;
         keyless.command.iter().try_for_each(|command| consent.check(command, file, &servers, cx))?;
     }
-    Ok(source)
+    Ok(other)
 }
 
-/// Merges the clusters, users and contexts of `source` into `target`. Existing entries are kept. An
+/// Merges the clusters, users and contexts of `other` into `target`. Existing entries are kept. An
 /// imported entry whose name is taken by a different one gets a numeric suffix. Only known fields
 /// count in that comparison, and only a new entry gets the unknown fields of the imported one.
-fn import(target: &mut ConfigFile, path: &Path, source: &ConfigFile, cx: &Context) -> Result<String> {
-    let mut other = source.config.clone();
-    target.config.name_only_cluster();
+fn import(target: &mut Config, path: &Path, mut other: Config, cx: &Context) -> Result<String> {
+    target.name_only_cluster();
     other.name_only_cluster();
-    let before = target.config.contexts.clone();
+    let before = target.contexts.clone();
     let has_one_context = other.contexts.len() == 1;
 
     // Map each imported name to its name in the target, so that contexts can follow a rename.
@@ -290,11 +288,11 @@ fn import(target: &mut ConfigFile, path: &Path, source: &ConfigFile, cx: &Contex
     let mut users = BTreeMap::new();
     let mut contexts = BTreeMap::new();
     for entry in other.clusters {
-        clusters.insert(entry.name.clone(), add_cluster(target, path, &entry, source, cx)?);
+        clusters.insert(entry.name.clone(), add_cluster(target, path, &entry, cx)?);
     }
 
     for entry in other.users {
-        users.entry(entry.name.clone()).or_insert_with(|| add_user(target, entry, source));
+        users.entry(entry.name.clone()).or_insert_with(|| add_user(target, entry));
     }
 
     for NamedContext { name: own, mut context } in other.contexts {
@@ -312,22 +310,20 @@ fn import(target: &mut ConfigFile, path: &Path, source: &ConfigFile, cx: &Contex
         let name = if let Some(present) = before.iter().find(is_same) {
             present.name.clone()
         } else {
-            let name = free_name(&own, |name| target.config.context(name).is_some());
-            target.config.contexts.push(NamedContext { name: name.clone(), context });
-            target.copy_unknown_fields(EntryKind::Context, &name, source, &own);
+            let name = free_name(&own, |name| target.context(name).is_some());
+            target.contexts.push(NamedContext { name: name.clone(), context });
             name
         };
         contexts.insert(own, name);
     }
 
     // An import never switches away from a context that the user has chosen.
-    let config = &mut target.config;
-    if config.current_context.is_empty() {
-        config.current_context = contexts.get(&other.current_context).cloned().unwrap_or_default();
+    if target.current_context.is_empty() {
+        target.current_context = contexts.get(&other.current_context).cloned().unwrap_or_default();
     }
 
     let names: Vec<&str> = contexts.values().map(String::as_str).collect();
-    let used = if names.contains(&config.current_context.as_str()) {
+    let used = if names.contains(&target.current_context.as_str()) {
         "the current one".to_owned()
     } else {
         let name = shell_word(names.first().unwrap_or(&"NAME"));
@@ -347,31 +343,25 @@ fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
         .unwrap_or_default()
 }
 
-/// Adds a user of `source` unless `target` has an equal one. Returns its name in `target`.
-fn add_user(target: &mut ConfigFile, new: NamedUser, source: &ConfigFile) -> String {
-    let keyless = source.keyless(&new.name);
-    let is_same = |present: &&NamedUser| present.user == new.user && target.keyless(&present.name) == keyless;
-    if let Some(present) = target.config.users.iter().find(is_same) {
+/// Adds a user unless `target` has an equal one. Returns its name in `target`.
+fn add_user(target: &mut Config, NamedUser { name, mut user }: NamedUser) -> String {
+    if let Some(present) = target.users.iter().find(|present| present.user == user) {
         return present.name.clone();
     }
 
-    let name = free_name(&new.name, |name| target.config.user(name).is_some());
-    *target.config.user_entry(&name) = new.user;
-    target.copy_unknown_fields(EntryKind::User, &name, source, &new.name);
+    // This lists the command in `requires`, which a file written by hand may not do.
+    let keyless = user.keyless();
     if keyless.command.is_some() {
-        target.set_keyless(&name, keyless);
+        user.set_keyless(keyless);
     }
+
+    let name = free_name(&name, |name| target.user(name).is_some());
+    *target.user_entry(&name) = user;
     name
 }
 
-/// Adds a cluster of `source` unless `target` has an equivalent one. Returns its name in `target`.
-fn add_cluster(
-    target: &mut ConfigFile,
-    path: &Path,
-    new: &NamedCluster,
-    source: &ConfigFile,
-    cx: &Context,
-) -> Result<String> {
+/// Adds a cluster unless `target` has an equivalent one. Returns its name in `target`.
+fn add_cluster(target: &mut Config, path: &Path, new: &NamedCluster, cx: &Context) -> Result<String> {
     let pem = |cluster: &Cluster| match cluster.authority()? {
         Some(Authority::File(file)) => Ok(pi_runtime::files::read_public(&file).ok()),
         Some(Authority::Pem(pem)) => Ok(Some(pem)),
@@ -395,14 +385,13 @@ fn add_cluster(
             && pem(present).is_ok_and(|present| present == authority)
     };
 
-    let present = target.config.clone().resolved(path).clusters;
+    let present = target.clone().resolved(path).clusters;
     if let Some(present) = present.into_iter().find(|entry| is_same(&entry.cluster)) {
         return Ok(present.name);
     }
 
-    let name = free_name(&new.name, |name| target.config.cluster(name).is_some());
-    *target.config.cluster_entry(&name) = new.cluster.clone();
-    target.copy_unknown_fields(EntryKind::Cluster, &name, source, &new.name);
+    let name = free_name(&new.name, |name| target.cluster(name).is_some());
+    *target.cluster_entry(&name) = new.cluster.clone();
     cx.note(&format!("note: created the cluster entry {name:?} for {}", new.cluster.server));
     Ok(name)
 }

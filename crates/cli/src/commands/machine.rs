@@ -12,7 +12,6 @@ use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{self, Table, age, or_none, timestamp};
 use crate::print::{Envelope, Report};
-use crate::release;
 use crate::runner::Done;
 use crate::session::{Completion, PAGE_SIZE, Region, Session, all_pages};
 
@@ -69,12 +68,6 @@ async fn list(format: Option<Format>, no_headers: bool, session: &Session) -> Re
         .if_empty("No machines found. No pi-kubelet has registered.", tally)
         .print(format, &session.cx)?;
 
-    if rows.iter().any(|(_, machine)| machine.version == release::AMBIGUOUS) {
-        session.cx.note(
-            "note: a pi-kubelet shown as version 0.1.0 may be running 0.2.0, because 0.2.0 reports the \
-             wrong version",
-        );
-    }
     tally.outcome()
 }
 

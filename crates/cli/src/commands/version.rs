@@ -14,7 +14,7 @@ use crate::config::settings;
 use crate::context::Context;
 use crate::failure::{Cause, Result};
 use crate::print;
-use crate::release;
+use crate::release::Series;
 use crate::session::fanout::{self, Targets};
 use crate::session::{Session, region_names};
 
@@ -52,7 +52,7 @@ pub(super) async fn run(client_only: bool, format: Option<Format>, cx: &Context)
         return print::value(servers.value(), format, cx);
     }
     cx.text(&servers.text());
-    for note in servers.notes() {
+    if let Some(note) = servers.note() {
         cx.note(&format!("note: {note}"));
     }
     Ok(())
@@ -76,11 +76,9 @@ impl Servers {
         let cluster = fanout::wait_for(cx, "the gateway", session.describe_cluster()).await?;
         session.targets = Targets { regions: region_names(&cluster)?, named: true };
 
-        // A node sends the cluster's name but no gateway version.
-        // Compatibility with 0.1.0: its gateways send neither.
-        let is_node = cluster.gateway_version.is_empty() && !cluster.cluster.is_empty();
         self.answered = true;
-        self.gateway = (!is_node).then_some(cluster.gateway_version);
+        // A node sends no gateway version.
+        self.gateway = Some(cluster.gateway_version).filter(|version| !version.is_empty());
 
         // List every region first, so that one that fails is shown as unknown.
         if !cx.global.region.is_empty() {
@@ -106,22 +104,16 @@ impl Servers {
         std::iter::once(gateway).chain(regions)
     }
 
-    /// The names of the servers whose reported version satisfies `condition`.
-    fn names(&self, condition: impl Fn(Option<&str>) -> bool) -> Vec<String> {
-        self.all().filter(|(_, version)| condition(*version)).map(|(name, _)| name).collect()
+    /// The names of the servers whose version is known and satisfies `condition`.
+    fn names(&self, condition: impl Fn(Series) -> bool) -> Vec<String> {
+        let selected = self.all().filter(|(_, version)| version.and_then(Series::of).is_some_and(&condition));
+        selected.map(|(name, _)| name).collect()
     }
 
-    /// The names of the servers that are known to be older than `caller`.
-    fn older_than(&self, caller: Option<&str>) -> Vec<String> {
-        self.names(|version| {
-            Series::of(version).zip(Series::of(caller)).is_some_and(|(own, other)| own < other)
-        })
-    }
-
-    /// A sentence for each region that is older than the gateway. `pi` works with servers of any
-    /// release, so its own version is never a problem.
+    /// A sentence for each region that is older than the gateway.
     fn problems(&self) -> Vec<String> {
-        let older = self.older_than(self.gateway.as_deref());
+        let gateway = self.gateway.as_deref().and_then(Series::of);
+        let older = self.names(|series| Some(series) < gateway);
         older.iter().map(|name| format!("{name} runs an older version than the gateway")).collect()
     }
 
@@ -130,40 +122,30 @@ impl Servers {
         if !self.problems().is_empty() {
             return Some(false);
         }
-        self.all().all(|(_, version)| Series::of(version).is_some()).then_some(true)
+        self.all().all(|(_, version)| version.and_then(Series::of).is_some()).then_some(true)
     }
 
-    /// Explains the versions that are inferred, and what to expect from servers older than `pi`.
-    fn notes(&self) -> Vec<String> {
-        let groups = [
-            (
-                self.names(|version| version == Some("")),
-                "servers that report no version are assumed to run 0.1.0",
-            ),
-            (
-                self.names(|version| version == Some(release::AMBIGUOUS)),
-                "servers running 0.2.0 incorrectly report their version as 0.1.0 in --version, logs and \
-                 metrics",
-            ),
-            (
-                self.older_than(Some(CLIENT_VERSION)),
-                "older servers work with this version of pi, but lack the newer features",
-            ),
-        ];
+    /// Says what to expect from servers older than `pi`.
+    fn note(&self) -> Option<String> {
+        let unsupported = self.names(|series| series < Series::PREVIOUS).join(", ");
+        if !unsupported.is_empty() {
+            let previous = Series::PREVIOUS;
+            return Some(format!("this pi supports no servers older than {previous} ({unsupported})"));
+        }
 
-        let applicable = groups.iter().filter(|(names, _)| !names.is_empty());
-        applicable.map(|(names, text)| format!("{text} ({})", names.join(", "))).collect()
+        let older = self.names(|series| Some(series) < Series::of(CLIENT_VERSION)).join(", ");
+        (!older.is_empty()).then(|| {
+            format!("older servers work with this version of pi, but lack the newer features ({older})")
+        })
     }
 
     fn value(&self) -> Value {
-        let regions = self.regions.iter().map(|(name, version)| (name, release_of(version.as_deref())));
         json!({
             "client": CLIENT_VERSION,
-            "gateway": release_of(self.gateway.as_deref()),
-            "regions": regions.collect::<BTreeMap<_, _>>(),
+            "gateway": self.gateway,
+            "regions": self.regions,
             "fit": self.fit(),
             "problems": self.problems(),
-            "reported": {"gateway": self.gateway, "regions": self.regions},
         })
     }
 
@@ -190,27 +172,6 @@ impl Servers {
     }
 }
 
-/// The real release for a reported version.
-/// Compatibility with 0.2.0: it reports a wrong one, and 0.1.0 none.
-fn release_of(reported: Option<&str>) -> Option<&str> {
-    reported.map(release::from_version)
-}
-
-fn shown(reported: Option<&str>) -> String {
-    pi_types::terminal::escaped(release_of(reported).unwrap_or("<unknown>")).into_owned()
-}
-
-/// The first two numbers of a release. The third one does not affect compatibility.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Series {
-    major: u64,
-    minor: u64,
-}
-
-impl Series {
-    /// `None` if the server did not respond, or its version does not start with two numbers.
-    fn of(reported: Option<&str>) -> Option<Self> {
-        let mut numbers = release_of(reported)?.split('.').map(str::parse);
-        Some(Self { major: numbers.next()?.ok()?, minor: numbers.next()?.ok()? })
-    }
+fn shown(version: Option<&str>) -> String {
+    pi_types::terminal::escaped(version.unwrap_or("<unknown>")).into_owned()
 }

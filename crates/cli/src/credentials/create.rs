@@ -9,7 +9,7 @@ use futures::future::OptionFuture;
 use pi_auth::{Grant, NodeName, Roles, oidc};
 use pi_client::admin::{self, create_credential_request::Grant as WireGrant};
 use pi_client::settings::{Authority, Regions, Side};
-use pi_client::{CallOptions, Client, Connection, Error, KeyFile};
+use pi_client::{Client, Connection, KeyFile};
 use pi_types::credential::Role;
 use pi_types::terminal::shell_word;
 use pi_types::{PrincipalName, RegionName, TenantId};
@@ -20,7 +20,7 @@ use super::{CONFIGURED_OPERATOR, keep_own_regions, open, resume, wire_roles};
 use crate::args::output_file;
 use crate::config::{self, ConfigFile};
 use crate::context::{Context, unreadable};
-use crate::failure::{Failure, OLDER_REGION, Result, Tally};
+use crate::failure::{Failure, Result, Tally};
 use crate::input;
 use crate::key_output;
 use crate::output::labelled;
@@ -325,7 +325,10 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool) -> Tally {
             grant: Some(wire_grant(&new.grant)),
         };
         let completion = Completion::Repeat("pi credential create --resume FILE".to_owned());
-        required(region.change(completion, create_credential, request).await?.credential, "credential")?;
+        required(
+            region.change(completion, Client::create_credential, request).await?.credential,
+            "credential",
+        )?;
 
         let line = format!("credential/{} created", new.access_key);
         if is_printed {
@@ -355,22 +358,6 @@ pub(super) fn wire_grant(grant: &Grant) -> WireGrant {
         }
         Grant::Operator => WireGrant::Operator(admin::OperatorGrant {}),
     }
-}
-
-/// Sends the request.
-/// Compatibility with 0.2.0: its regions cannot read a restricted grant and report it as missing,
-/// so that error is replaced by one about their version.
-pub(super) async fn create_credential(
-    client: &Client,
-    request: admin::CreateCredentialRequest,
-    options: CallOptions,
-) -> Result<admin::CreateCredentialResponse, Error> {
-    client.create_credential(request, options).await.map_err(|error| match error.details() {
-        Some(details) if details.violations.iter().any(|violation| violation.field == "grant") => {
-            Error::Invalid { reason: OLDER_REGION.to_owned() }
-        }
-        _ => error,
-    })
 }
 
 /// Saves the keys without registering them. For an operator, also prints the `[operator]` section
@@ -417,7 +404,7 @@ fn config_for(user: &str, cx: &Context) -> Result<(ConfigFile, PathBuf)> {
 fn write_user(user: &str, new: &KeyFile, cx: &Context) -> Result {
     let (_, path) = config_for(user, cx)?;
     config::edit(cx, |file, _| {
-        file.set_user(user, new);
+        new.write_user(file.config.user_entry(user));
         Ok(())
     })?;
     cx.note(&format!("note: saved the keys as user {user:?} in {}", path.display()));

@@ -73,8 +73,9 @@ impl Expiry {
         let server = if registries.len() > 1 { " --docker-server=REGISTRY" } else { "" };
         (!(1..=time_ms).contains(expire_time_ms)).then(|| {
             format!(
-                "region {region} runs an older release, which stores the expiry date, but neither shows it nor \
-                 raises an alert. After its upgrade, set the date again: `pi secret update {name}{server} \
+                "region {region} has stored the expiry date, but neither shows it nor raises an alert, because \
+                 it still uses the log format of its first release. Ask an operator to finalize its \
+                 upgrade. Then set the date again: `pi secret update {name}{server} \
                  --expires {} -n {namespace} -r {region}`",
                 timestamp(time_ms)
             )

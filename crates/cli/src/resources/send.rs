@@ -3,12 +3,11 @@
 use pi_client::Client;
 use pi_client::secrets::{CreateRequest, CreateResponse};
 use pi_types::SECRET_TYPE;
-use pi_types::docker_config::typos;
 
 use crate::failure::Result;
 use crate::manifest::NewSecret;
 use crate::object::Id;
-use crate::session::{Region, with_typos};
+use crate::session::Region;
 
 pub(super) async fn create_secret(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<CreateResponse> {
     let request = CreateRequest {
@@ -26,6 +25,5 @@ pub(super) async fn create_secret(region: Region<'_>, id: &Id, secret: &NewSecre
         ..CreateRequest::default()
     };
 
-    let created = region.change(region.session.completion(id), Client::create, request).await?;
-    Ok(CreateResponse { warnings: with_typos(created.warnings, typos(secret.payload.expose())), ..created })
+    region.change(region.session.completion(id), Client::create, request).await
 }

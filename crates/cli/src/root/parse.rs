@@ -1,5 +1,5 @@
-//! Parses the command line into a [`Cli`]. Also accepts kubectl's syntax and legacy syntax, and
-//! replaces clap's error messages where they would mislead or reveal a secret.
+//! Parses the command line into a [`Cli`]. Also accepts kubectl's syntax, and replaces clap's error
+//! messages where they would mislead or reveal a secret.
 
 use std::ffi::OsString;
 
@@ -177,31 +177,6 @@ fn with_kind(args: &[OsString]) -> Option<Vec<OsString>> {
     Some(args)
 }
 
-/// Compatibility with 0.2.0: rewrites `--server` to `--docker-server` where it names a registry.
-///
-/// `--server` normally names the gateway. After `create` or `update` it names the registry, if
-/// `--from-docker-config` is given and `--docker-server` is not.
-pub(crate) fn rewrite_legacy_server(args: Vec<OsString>) -> Vec<OsString> {
-    let has = |option: &str| {
-        args.iter().filter_map(|arg| arg.to_str()).any(|arg| arg.split('=').next() == Some(option))
-    };
-    let verb = args.iter().position(|arg| arg == "create" || arg == "update");
-    let (Some(verb), true, false) = (verb, has("--from-docker-config"), has("--docker-server")) else {
-        return args;
-    };
-
-    let rewrite = |arg: OsString| match arg.to_str() {
-        Some("--server") => "--docker-server".into(),
-        Some(text) => match text.strip_prefix("--server=") {
-            Some(value) => format!("--docker-server={value}").into(),
-            None => arg,
-        },
-        None => arg,
-    };
-
-    args.into_iter().enumerate().map(|(at, arg)| if at > verb { rewrite(arg) } else { arg }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -263,29 +238,5 @@ mod tests {
             message("pi secret create x --username=canary"),
             "unknown option --username: did you mean --docker-username?"
         );
-    }
-
-    #[test]
-    fn server_names_the_registry_only_in_the_older_spelling() {
-        let rewrite_legacy_server = |line: &str| {
-            let args = rewrite_legacy_server(line.split(' ').map(Into::into).collect());
-            args.iter().map(|it| it.to_str().unwrap()).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(
-            rewrite_legacy_server(
-                "pi --server g:1 secret create x --from-docker-config --server quay.io -s h:1"
-            ),
-            "pi --server g:1 secret create x --from-docker-config --docker-server quay.io -s h:1"
-        );
-        assert_eq!(
-            rewrite_legacy_server("pi create secret docker-registry x --server=quay.io --from-docker-config"),
-            "pi create secret docker-registry x --docker-server=quay.io --from-docker-config"
-        );
-        for line in [
-            "pi secret create x --server g:1",
-            "pi secret create x --from-docker-config --docker-server=quay.io --server g:1",
-        ] {
-            assert_eq!(rewrite_legacy_server(line), line);
-        }
     }
 }

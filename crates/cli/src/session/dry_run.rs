@@ -1,6 +1,6 @@
 //! The dry runs of changes whose requests have no `validate_only`. Each has a method of its own.
 
-use pi_client::{admin, pods, reason, secrets};
+use pi_client::{admin, pods, secrets};
 
 use super::Region;
 use crate::failure::Result;
@@ -17,8 +17,7 @@ pub(crate) enum DryRunRequest {
 
 impl Region<'_> {
     /// Fails as the real change would.
-    /// Compatibility with 0.4.0: for its regions, returns false with a warning.
-    pub(crate) async fn send_dry_run(self, request: DryRunRequest) -> Result<bool> {
+    pub(crate) async fn send_dry_run(self, request: DryRunRequest) -> Result {
         let client = &self.session.client;
         let options = self.within(self.session.settings.read_timeout());
         let refusal = match request {
@@ -30,15 +29,6 @@ impl Region<'_> {
             DryRunRequest::SetHistory(it) => client.dry_run_set_history(it, options).await.err(),
         };
 
-        match refusal {
-            None => Ok(true),
-            Some(error) if error.reason() == Some(reason::UNKNOWN_METHOD) => {
-                self.cx().warn_once(&format!(
-                    "region {self} runs a release before 0.5.0, so it did not check that you may make this change"
-                ));
-                Ok(false)
-            }
-            Some(error) => Err(self.failure(error)),
-        }
+        refusal.map_or(Ok(()), |error| Err(self.failure(error)))
     }
 }

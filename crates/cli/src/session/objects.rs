@@ -2,7 +2,6 @@
 
 use pi_client::secrets::{self, Secret, UpdateRequest, UpdateResponse};
 use pi_client::{Client, pods};
-use pi_types::docker_config::typos;
 use zeroize::Zeroizing;
 
 use super::{PAGE_SIZE, Region, Session, all_pages, consistency, required};
@@ -20,13 +19,6 @@ pub(crate) struct Filter {
     pub stale: bool,
     /// Whether to include the manifests of pods.
     pub with_manifests: bool,
-}
-
-/// Completes a region's warnings with the payload's [`typos`].
-/// Compatibility with 0.6.2: its nodes report only some.
-pub(crate) fn with_typos(warnings: Vec<String>, mut typos: Vec<String>) -> Vec<String> {
-    typos.retain(|typo| !warnings.contains(typo));
-    [typos, warnings].concat()
 }
 
 impl Session {
@@ -123,10 +115,8 @@ impl Region<'_> {
 
     /// Changes a secret. Fills in the request's region, namespace and name.
     pub(crate) async fn update(self, id: &Id, change: UpdateRequest) -> Result<UpdateResponse> {
-        let typos = change.payload.as_deref().map(typos).unwrap_or_default();
         let request = self.addressed(id, change);
-        let updated = self.change(self.session.completion(id), Client::update, request).await?;
-        Ok(UpdateResponse { warnings: with_typos(updated.warnings, typos), ..updated })
+        self.change(self.session.completion(id), Client::update, request).await
     }
 
     /// Returns what [`Self::update`] would return. It needs only the role `write`.

@@ -36,7 +36,7 @@ fn helpers_are_called_without_secrets_in_their_arguments() {
     let home =
         docker_home(r#"{"auths":{"https://index.docker.io/v1/":{},"quay.io":{}},"credsStore":"fake"}"#);
     assert_eq!(payload(&home, &["--docker-server=quay.io"]), QUAY);
-    assert_eq!(payload(&home, &["--server", "https://quay.io"]).replace("https://", ""), QUAY);
+    assert_eq!(payload(&home, &["--docker-server", "https://quay.io"]).replace("https://", ""), QUAY);
     let hub = payload(&home, &["--docker-server=docker.io"]);
     assert!(hub.starts_with(r#"{"auths":{"https://index.docker.io/v1/":{"username":"hub","#), "{hub}");
     home.run("secret create x --from-docker-config --dry-run=client")

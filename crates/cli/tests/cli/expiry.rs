@@ -8,7 +8,7 @@ use crate::logins::store;
 
 const LOGIN: &str = "--docker-server=r.test --docker-username=bob --docker-password=pw";
 
-/// Like a node of 0.9.0, the fake reports no new date after an update, and has no `ListDeleted`.
+/// The fake reports no new date after an update, as below log format 7, and has no `ListDeleted`.
 #[test]
 fn an_older_region_gets_a_warning_for_a_date_and_refuses_to_list_deleted_secrets() {
     let home = two_regions();

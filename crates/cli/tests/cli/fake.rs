@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pi_proto::admin::v1::admin_server::AdminServer;
 use pi_proto::admin::v1::credentials_server::CredentialsServer;
+use pi_proto::admin::v1::dry_runs_server::DryRunsServer;
 use pi_proto::admin::v1::members_server::MembersServer;
 use pi_proto::reason;
 use pi_proto::regions::v1 as regions;
@@ -96,11 +97,12 @@ impl Fake {
                     .add_service(CredentialsServer::new(served.clone()))
                     .add_service(pi_proto::admin::v1::tenants_server::TenantsServer::new(served.clone()))
                     .add_service(secrets::audit_server::AuditServer::new(served.clone()))
+                    .add_service(DryRunsServer::new(served.clone()))
                     .add_service(AdminServer::new(served.clone()))
                     .add_service(MembersServer::new(served.clone()))
                     .add_service(RegionsServer::new(served));
 
-                // Like a region of an older release, the fake has no service for dry runs.
+                // Other services are unknown, as to a region of an older release.
                 let unknown =
                     || async { pi_proto::methods::unknown_method("").into_http::<tonic::body::Body>() };
                 let routes = routes.into_axum_router().fallback(unknown).into();
@@ -251,8 +253,8 @@ impl Secrets for Fake {
                 stored.insert(key, (secret.clone(), request.payload.to_vec()));
             }
             let quota_used = stored.len() as u32;
-            let warnings =
-                if secret.name == "odd" { vec!["odd, but allowed".to_owned()] } else { Vec::new() };
+            let mut warnings = pi_types::docker_config::typos(&request.payload);
+            warnings.extend((secret.name == "odd").then(|| "odd, but allowed".to_owned()));
             Ok(secrets::CreateResponse {
                 secret: Some(secret),
                 quota_used,
@@ -335,6 +337,7 @@ impl Secrets for Fake {
                     status(Code::Aborted, reason::PRECONDITION_FAILED, "at another revision", &[]).build()
                 );
             }
+            let warnings = request.payload.as_deref().map(pi_types::docker_config::typos).unwrap_or_default();
             let mut after = found.clone();
             if let Some(payload) = request.payload {
                 after.0.registries = pi_types::docker_config::Summary::of(&payload).registries().to_vec();
@@ -356,12 +359,7 @@ impl Secrets for Fake {
             if !request.validate_only {
                 *found = after.clone();
             }
-            Ok(secrets::UpdateResponse {
-                secret: Some(after.0),
-                changed,
-                changed_registries,
-                warnings: Vec::new(),
-            })
+            Ok(secrets::UpdateResponse { secret: Some(after.0), changed, changed_registries, warnings })
         })
     }
 

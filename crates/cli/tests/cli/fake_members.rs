@@ -89,7 +89,7 @@ impl Members for Fake {
             }];
         }
         let builds = match region.as_str() {
-            "mixed" => vec![("0.1.0", 5), ("0.1.0", 7), ("0.3.0", 7)],
+            "mixed" => vec![("0.1.0", 5), ("0.2.0", 7), ("0.3.0", 7)],
             "not-final" => vec![("0.3.0", 7); 3],
             "final" => vec![("0.1.0", 5); 3],
             _ => Vec::new(),

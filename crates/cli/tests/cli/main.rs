@@ -18,6 +18,7 @@ mod empty;
 mod expiry;
 mod fake;
 mod fake_credentials;
+mod fake_dry_runs;
 mod fake_members;
 mod gateways;
 mod habits;

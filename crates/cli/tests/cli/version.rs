@@ -37,29 +37,14 @@ fn versions_fit_unless_a_region_is_older_than_the_gateway() {
 }
 
 #[test]
-fn releases_that_report_no_version_or_a_wrong_one_are_recognised() {
+fn a_note_tells_the_previous_release_from_older_ones() {
     let fake = Fake::start(&["eu"], &[]);
     let home = home_of(&fake);
 
-    *fake.versions.lock().unwrap() = ("0.1.0", "0.1.0");
-    let ran = home.pi(&["version", LONG_TIMEOUT]);
-    ran.prints(&format!(
-        "pi {CLIENT_VERSION}\ngateway 0.2.0\nregion eu 0.2.0\nAll versions are compatible.\n"
-    ));
-    ran.reports("0.2.0 incorrectly report their version as 0.1.0 in --version");
-    ran.reports("lack the newer features (the gateway, region eu)");
-
-    *fake.versions.lock().unwrap() = ("0.1.0", "");
-    let ran = home.pi(&["version", LONG_TIMEOUT]);
-    assert!(
-        ran.out.contains("region eu 0.1.0\nThe versions are not compatible: region eu runs an older"),
-        "{ran:?}"
-    );
-    ran.reports("servers that report no version are assumed to run 0.1.0 (region eu)");
-
-    let value = home.pi(&["version", LONG_TIMEOUT, "-o", "json"]).json();
-    assert_eq!((&value["gateway"], &value["regions"]["eu"]), (&json!("0.2.0"), &json!("0.1.0")));
-    assert_eq!(value["reported"], json!({"gateway": "0.1.0", "regions": {"eu": ""}}));
+    *fake.versions.lock().unwrap() = ("0.14.0", "0.14.0");
+    home.pi(&["version", LONG_TIMEOUT]).reports("lack the newer features (the gateway, region eu)");
+    *fake.versions.lock().unwrap() = ("0.13.0", "0.14.0");
+    home.pi(&["version", LONG_TIMEOUT]).reports("supports no servers older than 0.14.0 (the gateway)");
 }
 
 #[test]
@@ -87,7 +72,7 @@ fn cluster_status_tells_releases_apart_and_names_the_next_step_of_an_upgrade() {
     let ran = home.pi(&["cluster", "status", "-r", "mixed", "-o", "json"]);
     let value = ran.json();
     let node = &value["regions"][0]["nodes"][1];
-    assert_eq!((&node["version"], &node["reportedVersion"]), (&json!("0.2.0"), &json!("0.1.0")));
+    assert_eq!(node["version"], "0.2.0");
     assert_eq!((&node["logFormat"], &node["regionLogFormat"]), (&json!(7), &json!(5)));
 
     let ran = home.pi(&["cluster", "status", "-r", "not-final"]);

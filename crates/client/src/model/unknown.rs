@@ -226,6 +226,15 @@ impl fmt::Debug for UnknownFields {
     }
 }
 
+/// Two objects are equal if their known fields are.
+impl PartialEq for UnknownFields {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for UnknownFields {}
+
 impl Serialize for UnknownFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(name, value)| (name.as_str(), value)))
@@ -236,6 +245,20 @@ impl Serialize for UnknownFields {
 pub(crate) trait Known {
     /// Lists the struct's fields.
     const SECTION: &'static Section;
+}
+
+/// A struct that also keeps its object's unknown fields.
+pub(crate) trait Extensible: Known {
+    fn unknown(&self) -> &UnknownFields;
+    fn with_unknown(self, unknown: UnknownFields) -> Self;
+}
+
+/// Reads an object with its unknown fields.
+pub(crate) fn with_unknown<'de, D: Deserializer<'de>, T: Extensible + Deserialize<'de>>(
+    object: D,
+) -> Result<T, D::Error> {
+    let WithUnknown::<T> { known, unknown } = WithUnknown::deserialize(object)?;
+    Ok(known.with_unknown(unknown))
 }
 
 /// An object of a file, split into its known and its unknown fields.

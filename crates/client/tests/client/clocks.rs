@@ -40,11 +40,7 @@ fn token(seen: &Seen) -> (i64, bool) {
 
 #[tokio::test]
 async fn a_reported_time_dates_tokens_back_but_never_ahead() {
-    let cause = "the token begins in 600 s; clocks may differ by 30 s".to_owned();
-    let released = refusal(Kind::TokenTime(TokenTime { cause, ..TokenTime::default() }));
-    for (act, expected) in
-        [(region_ahead_by(-600), (10, false)), (released, (10, false)), (region_ahead_by(600), (0, true))]
-    {
+    for (act, expected) in [(region_ahead_by(-600), (10, false)), (region_ahead_by(600), (0, true))] {
         let node = Fake::start(1, "eu").await;
         let (client, _) = signing_client(node.address);
         node.script([act]);

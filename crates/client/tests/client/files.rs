@@ -1,9 +1,8 @@
 //! Tests the rule for unknown fields in configuration and credential files.
 
 use pi_auth::Grant;
-use pi_client::config::{Cluster, Config, Context, User};
 use pi_client::settings::{Options, Side};
-use pi_client::{ConfigFile, Connection, Hidden, KeyFile};
+use pi_client::{ConfigFile, Connection, KeyFile};
 
 const SECTIONS: [&str; 4] = ["top", "cluster", "context", "user"];
 
@@ -26,10 +25,8 @@ fn use_config(text: &str) -> Result<Vec<String>, String> {
 
 #[track_caller]
 fn assert_refused(text: &str, expected: &str) {
-    for message in [use_config(text).expect_err(text), Config::parse(text).expect_err(text)] {
-        assert!(message.contains(expected) && !message.contains("canary"), "{text}: {message}");
-    }
-    assert!(serde_saphyr::from_str::<Config>(text).is_err(), "{text}");
+    let message = use_config(text).expect_err(text);
+    assert!(message.contains(expected) && !message.contains("canary"), "{text}: {message}");
 }
 
 /// A credential file whose last object is `connection`.
@@ -52,7 +49,10 @@ fn misspell_each_field(text: &str) -> usize {
     for name in &names {
         for (at, _) in text.match_indices(&format!("{name}:")) {
             let misspelt = format!("{}{}", &text[..at + 1], &text[at + 2..]);
-            assert!(Config::parse(&misspelt).is_err(), "{misspelt}");
+            assert!(
+                ConfigFile::parse(&misspelt).and_then(|file| file.check_all_supported()).is_err(),
+                "{misspelt}"
+            );
         }
     }
     names.len()
@@ -140,48 +140,28 @@ fn misspelt_and_misplaced_fields_are_refused_with_a_correction() {
     assert_refused("contexts:\n- name: c\n  context: {}\n  region: canary\n", "line 4");
 }
 
-/// The struct literals have no defaults, so that a new field cannot be left out.
 #[test]
 fn a_typo_in_any_known_field_is_refused() {
-    let text = || Some("a".to_owned());
-    let hidden = || Some(Hidden::new("a"));
+    let text = "operator-context: a
+clusters: [{name: a, cluster: {certificate-authority: a, certificate-authority-data: a, cluster-name: a,
+  insecure-plaintext: true, proxy-url: a, server: a}}]
+contexts: [{name: a, context: {cluster: a, login-secret: a, namespace: a, pull-secrets: a, region: a, user: a}}]
+users: [{name: a, user: {access-key: a, secret-key: a, insecure-operator: a, insecure-tenant: a, region: a,
+  token: a, audience: a}}]";
+    let config = ConfigFile::parse(text).unwrap().config;
 
-    let mut config = Config { operator_context: "a".to_owned(), ..Config::default() };
-    *config.cluster_entry("a") = Cluster {
-        certificate_authority: Some("a".into()),
-        certificate_authority_data: text(),
-        cluster_name: text(),
-        insecure_plaintext: true,
-        server: "a".to_owned(),
-    };
-    *config.context_entry("a") = Context {
-        cluster: "a".to_owned(),
-        login_secret: text(),
-        namespace: text(),
-        pull_secrets: text(),
-        region: text(),
-        user: "a".to_owned(),
-    };
-    *config.user_entry("a") = User {
-        access_key: hidden(),
-        secret_key: hidden(),
-        insecure_operator: text(),
-        insecure_tenant: text(),
-        region: text(),
-        token: hidden(),
-    };
-
-    assert_eq!(misspell_each_field(&config.to_yaml().unwrap()), 30);
+    assert_eq!(misspell_each_field(&config.to_yaml().unwrap()), 32);
     assert_eq!(misspell_each_field(&key_file()), 10);
 }
 
 #[test]
 fn known_fields_keep_text_that_looks_like_another_type() {
-    let config = Config::parse(&config_with("context", "namespace: no, region: 0400, note: a")).unwrap();
+    let config =
+        ConfigFile::parse(&config_with("context", "namespace: no, region: 0400, note: a")).unwrap().config;
 
     let context = config.context("c").unwrap();
     assert_eq!((context.namespace.as_deref(), context.region.as_deref()), (Some("no"), Some("0400")));
-    assert_eq!(Config::parse(&config.to_yaml().unwrap()).unwrap(), config);
+    assert_eq!(ConfigFile::parse(&config.to_yaml().unwrap()).unwrap().config, config);
 }
 
 #[test]
@@ -191,11 +171,17 @@ fn debug_shows_no_value_of_an_unknown_field() {
 }
 
 #[test]
-fn a_plain_config_refuses_an_unsupported_entry_that_no_context_uses() {
+fn only_the_check_of_all_entries_refuses_an_unsupported_entry_that_no_context_uses() {
     let text = "users: [{name: unused, user: {scope: a}}]";
 
     assert_eq!(use_config(text), Ok(Vec::new()));
-    assert!(Config::parse(text).unwrap_err().contains("\"scope\" in user \"unused\""));
+    assert!(
+        ConfigFile::parse(text)
+            .unwrap()
+            .check_all_supported()
+            .unwrap_err()
+            .contains("\"scope\" in user \"unused\"")
+    );
 }
 
 #[test]
@@ -203,7 +189,7 @@ fn entries_of_the_same_name_keep_their_own_unknown_fields() {
     let text = "contexts: [{name: a, context: {note: other}}]
 users: [{name: a, user: {scope: first}}, {name: a, user: {note: second}}]";
 
-    let written = ConfigFile::parse(text).unwrap().to_yaml().unwrap();
+    let written = ConfigFile::parse(text).unwrap().config.to_yaml().unwrap();
     let users = "users:\n- name: a\n  user:\n    scope: first\n- name: a\n  user:\n    note: second\n";
     assert!(written.ends_with(users), "{}", *written);
 }

@@ -130,11 +130,10 @@ async fn an_error_blames_the_region_if_any_gateway_answers() {
 async fn a_proxy_comes_from_its_own_variable_or_from_the_cluster_entry() {
     let file = "kind: Config\nclusters:\n- name: c\n  cluster:\n    server: g.test:1\n    \
                 insecure-plaintext: true\n    requires: [proxy-url]\n    proxy-url: ftp://bob:hunter2@p.test\n";
-    assert!(pi_client::config::Config::parse(file).unwrap_err().contains("ConfigFile"));
     let file = ConfigFile::parse(file).unwrap();
     file.check_all_supported().unwrap();
-    assert!(file.ignored().is_empty() && file.to_yaml().unwrap().contains("proxy-url"));
-    assert!(!file.redacted().to_yaml().unwrap().contains("hunter2"));
+    assert!(file.ignored().is_empty() && file.config.to_yaml().unwrap().contains("proxy-url"));
+    assert!(!file.config.redacted().to_yaml().unwrap().contains("hunter2"));
 
     let client = |variable: &str| {
         let var = |name: &str| (name == variable).then(|| "bob:hunter2@p.test:3128".to_owned());

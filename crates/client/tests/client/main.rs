@@ -5,6 +5,5 @@ mod clocks;
 mod deadlines;
 mod files;
 mod gateways;
-mod literals;
 mod logins;
 mod support;

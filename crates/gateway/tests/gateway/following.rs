@@ -99,7 +99,6 @@ async fn a_region_that_is_wiped_and_formed_again_is_followed_but_not_back() {
     until("the first group is ignored", is_ignored).await;
 }
 
-/// A node of 0.4.0 counts gateways by the connections that poll it.
 #[tokio::test]
 async fn a_node_is_always_polled_over_the_same_connection() {
     let node = Fake::start(1, "eu").await;

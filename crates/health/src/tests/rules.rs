@@ -381,13 +381,13 @@ fn a_node_that_would_not_return_must_not_restart_but_can_be_removed() {
     for (mut seen, expected) in [
         (with(|it| it.lost_file = "CURRENT".into()), Some(Name::DataLost)),
         (with(|it| it.certificate_failure = "no key".into()), Some(Name::CertificateUnreadable)),
-        (with(|it| it.certificate_end_ms = NOW_MS - 1), Some(Name::CertificateEnds)),
+        (with_certificate(-1), Some(Name::CertificateEnds)),
         (loaded::changed(|it| it.signing_cas = vec![8]), Some(Name::CertificateRefused)),
         (loaded::changed(|it| it.reload_failure = "typo".into()), Some(Name::ReloadRefused)),
         (failing_provider(vec!["in the key file".into()]), Some(Name::SealFails)),
         (failing_provider(Vec::new()), None),
         (with(|it| it.seal.as_mut().unwrap().seed_refusal = "no".into()), Some(Name::KmsRefusesSeed)),
-        (with(|it| it.certificate_end_ms = NOW_MS + DAY_MS), None),
+        (with_certificate(DAY_MS), None),
         (with(|it| it.reverted_followers = vec![2]), None),
         (loaded::changed(|it| it.needs_restart = vec!["listen".into()]), None),
     ] {

@@ -19,7 +19,6 @@ fn gateways(all: &[&[NodeId]]) -> Inspection {
             missed.iter().for_each(|node| *reach.missing.entry(*node).or_default() += 1);
         }
         let status = status(&mut seen, id);
-        status.out_of_reach = reach.missing.keys().copied().collect();
         status.gateway_reach = Some(reach);
     }
     seen
@@ -131,7 +130,7 @@ fn leadership_follows_most_gateways() {
     assert_eq!((alarm.name.as_str(), alarm.warning), ("SLOW_LINK", true));
     assert_eq!(alarm.text, "1 of 3 gateways get timeouts when calling node 1");
 
-    // An older leader does not count its gateways, so the other nodes' counts decide.
+    // Without the leader's own count, the other nodes' counts decide.
     let mut mixed = gateways(&[&[], &[], &[1]]);
     status(&mut mixed, 1).gateway_reach = None;
     assert_eq!(fitter(&mixed), None);

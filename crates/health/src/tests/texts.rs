@@ -22,7 +22,6 @@ fn assert_has(text: &str, part: &str) {
 fn an_alarm_states_the_measured_values() {
     let mut clocks = with(|status| status.clock_ms = NOW_MS + 7_500);
     status(&mut clocks, 3).clock_ms = NOW_MS;
-    let certificate = |left_ms| with(|status| status.certificate_end_ms = NOW_MS + left_ms);
 
     for (seen, part) in [
         (clocks, "clocks differ: node 2 is 7 s ahead of node 3 |"),
@@ -30,9 +29,9 @@ fn an_alarm_states_the_measured_values() {
             with(|it| it.disk_free_bytes = 100 << 20),
             "has 100 MiB free on its data disk, but needs at least 576 MiB",
         ),
-        (certificate(3 * DAY_MS), "on node 2 expires in 3 days"),
-        (certificate(0), "on node 2 expired 0 s ago"),
-        (certificate(-3 * DAY_MS), "on node 2 expired 3 days ago"),
+        (with_certificate(3 * DAY_MS), "on node 2 expires in 3 days"),
+        (with_certificate(0), "on node 2 expired 0 s ago"),
+        (with_certificate(-3 * DAY_MS), "on node 2 expired 3 days ago"),
         (syncs([1, 999, 1]), "is slow: an fsync takes 999 ms |"),
         (syncs([1, 1_000, 1]), "takes 1.0 s or more. The region treats this node as down"),
         (syncs([1, 2_345, 1]), "takes 2.3 s or more"),
@@ -57,7 +56,7 @@ fn an_alarm_states_the_measured_values() {
 #[test]
 fn a_remedy_has_the_commands_of_the_regions_setup() {
     let drained = with(|status| status.drained = true);
-    let expiring = with(|status| status.certificate_end_ms = NOW_MS + DAY_MS);
+    let expiring = with_certificate(DAY_MS);
     let full = with(|status| status.disk_free_bytes = 0);
     let refused = loaded::changed(|it| it.reload_failure = "typo".into());
 

@@ -133,7 +133,6 @@ fn up_to_half_of_the_gateways_that_miss_a_node_are_a_slow_link() {
         let mut seen =
             with(|status| status.gateway_reach = Some(GatewayReach { reaching: 2, ..Default::default() }));
         let leader = status(&mut seen, 1);
-        leader.out_of_reach = vec![2];
         leader.gateway_reach =
             Some(GatewayReach { reaching: 5, missing: [(2, missing)].into(), ..Default::default() });
         seen

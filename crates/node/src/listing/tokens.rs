@@ -5,8 +5,7 @@
 //! forged one reveals only other pages of the caller's own tenant.
 //!
 //! A request for all namespaces also depends on the caller's *scope*: its credential's namespaces.
-//! Compatibility with 0.6.2: its nodes refuse a token with further bytes, so `Scope` changes
-//! existing fields instead.
+//! `Scope` changes existing fields, so all tokens of a kind have one length.
 
 use std::str::FromStr;
 
@@ -61,8 +60,7 @@ impl Fingerprint {
 pub(crate) struct Scope(u64);
 
 impl Scope {
-    /// Compatibility with 0.6.2: leaves a token as that release writes it. Every caller may present
-    /// such a token.
+    /// Leaves a token unchanged. Every caller may present such a token.
     pub(crate) const UNRECORDED: Self = Self(0);
 
     /// The scope of a caller with these namespaces. `None` means all.
@@ -78,8 +76,7 @@ impl Scope {
     }
 
     /// The group id for a resume token, with the scope XORed into its last 8 bytes.
-    /// Compatibility with 0.6.2: its nodes take the result for the id of another Raft group, and
-    /// return `WATCH_TOO_OLD`, from which every watcher recovers.
+    /// A caller with another scope gets `WATCH_TOO_OLD`, from which every watcher recovers.
     pub(crate) fn mark_group(self, group: GroupId) -> GroupId {
         GroupId::from_bytes((u128::from_be_bytes(group.to_bytes()) ^ u128::from(self.0)).to_be_bytes())
     }

@@ -129,8 +129,7 @@ impl Operations {
         let answer = if id == self.core.node_id() {
             timeout(search.limit, self.search_own_trail(search)).await.map_err(|_| Cause::NoAnswer)
         } else {
-            let answer = self.network.search_audit(id, member, &search).await;
-            answer.map_err(|_| Cause::NoAnswer).and_then(|known| known.ok_or(Cause::OlderNode))
+            self.network.search_audit(id, member, &search).await.map_err(|_| Cause::NoAnswer)
         };
         answer.unwrap_or_else(|cause| unsearched(cause, id))
     }

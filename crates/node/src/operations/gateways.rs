@@ -2,7 +2,6 @@
 //! The node keeps each gateway's last report, and sums them up in its status.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -22,17 +21,9 @@ const GATEWAYS_MAX: usize = 1_024;
 /// A larger [`GatewayReport`] is dropped, because every status repeats it.
 const REPORT_BYTES_MAX: usize = 4_096;
 
-/// The last poll of each gateway.
+/// The last poll of each gateway, by its id. Gateways can share a certificate and an IP address.
 #[derive(Debug, Default)]
-pub(crate) struct GatewayPolls(Mutex<BTreeMap<GatewayKey, Poll>>);
-
-/// Distinguishes gateways, which can share a certificate and an IP address.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum GatewayKey {
-    Id(u64),
-    /// Compatibility with 0.4.0: its gateways send no id.
-    Connection(Option<SocketAddr>),
-}
+pub(crate) struct GatewayPolls(Mutex<BTreeMap<u64, Poll>>);
 
 #[derive(Debug)]
 struct Poll {
@@ -71,13 +62,9 @@ impl Poll {
 }
 
 impl GatewayPolls {
-    /// Notes the poll of the gateway `name`, which is connected from `remote`.
-    pub(crate) fn note(&self, remote: Option<SocketAddr>, name: String, request: &GetMembersRequest) {
-        let gateway = match request.gateway_id {
-            0 => GatewayKey::Connection(remote),
-            id => GatewayKey::Id(id),
-        };
-
+    /// Notes the poll of the gateway `name`.
+    pub(crate) fn note(&self, name: String, request: &GetMembersRequest) {
+        let gateway = request.gateway_id;
         let mut polls = self.current();
         if polls.len() < GATEWAYS_MAX || polls.contains_key(&gateway) {
             polls.insert(gateway, Poll::new(name, request));
@@ -85,7 +72,7 @@ impl GatewayPolls {
     }
 
     /// The polls that have not expired.
-    fn current(&self) -> MutexGuard<'_, BTreeMap<GatewayKey, Poll>> {
+    fn current(&self) -> MutexGuard<'_, BTreeMap<u64, Poll>> {
         let mut polls = self.0.lock();
         polls.retain(|_, poll| poll.at.elapsed() < REPORT_TTL);
         polls
@@ -165,12 +152,16 @@ mod tests {
     #[test]
     fn each_gateway_counts_once_with_its_last_poll() {
         let gateways = GatewayPolls::default();
-        let polls: [(u16, &[NodeId]); 5] = [(1, &[3]), (1, &[]), (2, &[2, 2]), (2, &[2, 2]), (3, &[1, 2])];
-        for (port, out_of_reach) in polls {
-            let round_trip_ms = [(3, u64::from(port) * 100)].into();
-            let request =
-                GetMembersRequest { out_of_reach: out_of_reach.into(), round_trip_ms, ..Default::default() };
-            gateways.note(Some(([127, 0, 0, 1], port).into()), String::new(), &request);
+        let polls: [(u64, &[NodeId]); 5] = [(1, &[3]), (1, &[]), (2, &[2, 2]), (2, &[2, 2]), (3, &[1, 2])];
+        for (gateway_id, out_of_reach) in polls {
+            let round_trip_ms = [(3, gateway_id * 100)].into();
+            let request = GetMembersRequest {
+                gateway_id,
+                out_of_reach: out_of_reach.into(),
+                round_trip_ms,
+                ..Default::default()
+            };
+            gateways.note(String::new(), &request);
         }
 
         let (missing, round_trip_ms) = ([(1, 1), (2, 2)].into(), [(3, 200)].into());
@@ -178,22 +169,12 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_polls_over_several_connections_counts_once() {
-        let gateways = GatewayPolls::default();
-        for (port, gateway_id) in [(1, 7), (2, 7), (3, 8), (4, 7)] {
-            let request = GetMembersRequest { gateway_id, ..Default::default() };
-            gateways.note(Some(([127, 0, 0, 1], port).into()), String::new(), &request);
-        }
-        assert_eq!(gateways.reach(1).reaching, 2);
-    }
-
-    #[test]
     fn a_gateway_that_is_much_farther_than_most_counts_as_missing_the_node() {
         let gateways = GatewayPolls::default();
-        for (port, ms) in [(1, 2), (2, 3_300)] {
+        for (gateway_id, ms) in [(1, 2), (2, 3_300)] {
             let round_trip_ms = [(1, ms), (2, 3_300)].into();
-            let request = GetMembersRequest { round_trip_ms, ..Default::default() };
-            gateways.note(Some(([127, 0, 0, 1], port).into()), String::new(), &request);
+            let request = GetMembersRequest { gateway_id, round_trip_ms, ..Default::default() };
+            gateways.note(String::new(), &request);
         }
 
         let (missing, round_trip_ms) = ([(1, 1)].into(), [(1, 2), (2, 3_300)].into());
@@ -208,14 +189,14 @@ mod tests {
             let outdated_seeds = vec![format!("old-{gateway_id}:7101")];
             let request =
                 GetMembersRequest { gateway_id, certificate_end_ms, outdated_seeds, ..Default::default() };
-            polls.note(None, "edge".to_owned(), &request);
+            polls.note("edge".to_owned(), &request);
         }
         let summary = || {
             (polls.reach(1).reaching, polls.outdated_contacts().len(), polls.certificate_ends_ms()["edge"])
         };
         assert_eq!(summary(), (2, 2, 500));
 
-        polls.current().get_mut(&GatewayKey::Id(1)).unwrap().at -= REPORT_TTL;
+        polls.current().get_mut(&1).unwrap().at -= REPORT_TTL;
         assert_eq!(summary(), (1, 1, 900));
     }
 }

@@ -55,8 +55,8 @@ impl Object for SecretMeta {
 
     fn into_wire(self, region: &RegionName) -> Secret {
         // The summary holds the payload's registries and earliest expiry.
-        // Compatibility with 0.6.0: its summaries may also list a Docker account's session tokens,
-        // which are no logins.
+        // Stored data: summaries up to 0.6.0 may also list a Docker account's session tokens, which
+        // are no logins.
         let summary = self.summary.unwrap_or_default().without_account_tokens();
         Secret {
             name: self.name.into(),

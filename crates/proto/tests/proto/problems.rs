@@ -151,7 +151,6 @@ fn every_kind_has_its_recorded_reason() {
 fn every_reason_settles_earlier_attempts_or_is_known_not_to() {
     let leave_the_outcome_unknown = [
         reason::NO_CREDENTIAL_FOR_IMAGE,
-        reason::SEVERAL_CREDENTIALS_FOR_IMAGE,
         reason::MACHINE_ALIVE,
         reason::REQUEST_TOO_OLD,
         reason::REQUEST_FROM_FUTURE,

@@ -29,30 +29,31 @@ pub(super) fn write_pi_config(
 ) -> Result<()> {
     let path = output.dir.join(CONFIG);
     let existing = disk::read_if_exists(&path)?;
-    let mut file = match &existing {
-        Some(text) => ConfigFile::parse(text)
-            .map_err(|why| anyhow!(why))
-            .with_context(|| format!("cannot update {}. Move it away to get a new one", path.display()))?,
+    let mut config = match &existing {
+        Some(text) => {
+            ConfigFile::parse(text)
+                .map_err(|why| anyhow!(why))
+                .with_context(|| format!("cannot update {}. Move it away to get a new one", path.display()))?
+                .config
+        }
         None if keys.credential().exists() => operator_config(cluster, &keys.credential())?,
         None => return Ok(()),
     };
 
-    let entry = file.config.cluster_entry(cluster.name.as_str());
+    let entry = config.cluster_entry(cluster.name.as_str());
     let before = entry.clone();
     entry.server = cluster.gateways.iter().map(Gateway::address).collect::<Vec<_>>().join(",");
     entry.certificate_authority_data = Some(BASE64.encode(trusted));
     if existing.is_none() || *entry != before {
-        output.write(CONFIG, &file.to_yaml()?, Content::Key)?;
+        output.write(CONFIG, &config.to_yaml()?, Content::Key)?;
     }
     Ok(())
 }
 
-fn operator_config(cluster: &Cluster, credential: &Path) -> Result<ConfigFile> {
-    let mut config = Config {
-        current_context: CONTEXT.to_owned(),
-        operator_context: CONTEXT.to_owned(),
-        ..Config::default()
-    };
+fn operator_config(cluster: &Cluster, credential: &Path) -> Result<Config> {
+    let mut config = Config::default();
+    CONTEXT.clone_into(&mut config.current_context);
+    CONTEXT.clone_into(&mut config.operator_context);
     KeyFile::read(credential)?.write_user(config.user_entry(OPERATOR));
 
     let context = config.context_entry(CONTEXT);
@@ -61,10 +62,7 @@ fn operator_config(cluster: &Cluster, credential: &Path) -> Result<ConfigFile> {
     if cluster.regions.len() == 1 {
         context.region = cluster.regions.keys().next().map(ToString::to_string);
     }
-
-    let mut file = ConfigFile::default();
-    file.config = config;
-    Ok(file)
+    Ok(config)
 }
 
 /// Writes the files for `/etc/prometheus`.

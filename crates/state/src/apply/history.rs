@@ -113,8 +113,7 @@ impl Txn<'_> {
         let origin = self.new_origin(author).map(|origin| Origin { copy_of, ..origin });
         let outcome = if let Some(Current { secret, .. }) = &current {
             // `None` leaves the annotations unchanged.
-            // Compatibility with 0.3.0: its nodes always do that, and all nodes must act alike
-            // until the log format is raised.
+            // Stored data: a log below format 9 was applied that way, and must replay alike.
             let annotations = &if self.header.log_format >= LOSSLESS_ROLLBACKS {
                 with_personal_logins(&secret.annotations, &version.secret.annotations)?
             } else {

@@ -204,8 +204,8 @@ impl Txn<'_> {
     }
 
     /// Initializes `header.forgotten`, the time spans whose requests may have been evicted.
-    /// Compatibility with 0.1.0: its log formats did not record them, so every time before the
-    /// window is included.
+    /// Stored data: log formats below 6 did not record them, so every time before the window is
+    /// included.
     ///
     /// If fast clocks had advanced the log time, it is reset. Suppose it is 15:20, and the
     /// proposer's clock shows 12:30. The log time becomes 12:30. Every id up to 12:31, the end of

@@ -235,8 +235,8 @@ impl Txn<'_> {
             return Ok(seal_again);
         }
 
-        // Compatibility with 0.1.0: its secrets have no summary. Watchers must see that one was
-        // added. Below this log format, the region may have older nodes, which would not add it.
+        // Stored data: secrets from below log format 7 have no summary. Watchers must see that one
+        // was added. A log below format 8 was applied without this step, and must replay alike.
         if secret.summary.is_none()
             && new.summary.is_some()
             && self.header.log_format >= RESEALS_ADD_SUMMARIES

@@ -43,7 +43,7 @@ pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpir
             let since_ms = payload.origin.map_or(secret.update_time_ms, |origin| origin.time_ms);
 
             // The *summary* has a payload's registries and earliest expiry, unencrypted.
-            // Compatibility with 0.6.0: its summaries also cover the account's session tokens that
+            // Stored data: summaries up to 0.6.0 also cover the account's session tokens that
             // Docker saves beside a login. No pull uses those, so a summary that lists one has no
             // reliable expiry.
             let expire_time_ms =

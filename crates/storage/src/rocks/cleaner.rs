@@ -71,7 +71,7 @@ impl Drop for Cleaner {
 /// the deletion of a record in a deeper file, and that record would reappear. RocksDB moves these
 /// files to the last level soon after the open. It runs one compaction at a time, so none can
 /// refill a level after it was found empty.
-/// Compatibility with 0.2.0: it leaves such files.
+/// Stored data: a data directory of 0.2.0 has such files.
 fn can_delete(files: &[LiveFile], purged: u64) -> bool {
     let below_level_0 = || files.iter().filter(|file| file.column_family_name == LOG && file.level > 0);
     let is_purged = |file: &LiveFile| file.end_key.as_deref().is_some_and(|end| end <= &log_key(purged)[..]);

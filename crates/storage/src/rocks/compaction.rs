@@ -5,7 +5,7 @@
 //! restart. Files overlap after a purge or a truncation that was not compacted before the node
 //! stopped.
 //!
-//! Compatibility with 0.2.0: the files that it wrote all overlap, so their first open rewrites the
+//! Stored data: in a data directory of 0.2.0 all files overlap, so its first open rewrites the
 //! whole log.
 
 use rocksdb::{LiveFile, Range, WaitForCompactOptions};

@@ -82,8 +82,7 @@ impl RocksStore {
         let (layout, lock, marker) = claim(data_dir, expect)?;
         marker.check_not_joined(data_dir)?;
 
-        // Compatibility with 0.1.0: it wrote no group into the marker, so also look for Raft data
-        // in the store.
+        // Stored data: a marker of 0.1.0 has no group, so also look for Raft data in the store.
         if marker.rebootstrap.is_none() {
             let lock = lock.try_clone().map_err(at("lock", &layout.lock))?;
             let store = Self::open_locked(&layout, lock, marker.clone(), Options::default())?;

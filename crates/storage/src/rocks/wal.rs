@@ -176,7 +176,7 @@ fn first_defect(logs: &[Wal]) -> Result<Option<Defect>> {
             };
             let Some(batch) = batch else { return Ok(Some(Defect::Damage)) };
             // Only for batches with a synced mark.
-            // Compatibility with 0.1.0: it skipped sequence numbers when it installed a snapshot.
+            // Stored data: a log of 0.1.0 skips sequence numbers where a snapshot was installed.
             if is_first && next.is_some_and(|next| next < batch.first) && batch.synced().is_some() {
                 let (log, offset) = last;
                 return Ok(Some(Defect::Hole { log, offset, next, records: None }));

@@ -28,7 +28,6 @@ pub struct PeerInfo {
     /// `host:port` of the node's client listener; empty if the node does not tell.
     pub client_address: String,
     /// The latest command format that the node reads.
-    /// Compatibility with 0.1.0: its nodes send 0.
     pub log_format: u32,
 }
 
@@ -136,7 +135,6 @@ impl Network {
     }
 
     /// Asks `messenger` for the status of node `node_id`.
-    /// Compatibility with 0.3.0: its nodes refuse.
     pub async fn forwarded_status(
         &self,
         (messenger, member): (NodeId, &Member),
@@ -185,13 +183,12 @@ impl Network {
     }
 
     /// Asks a peer for one page of its audit trail.
-    /// Compatibility with 0.9.0: its nodes lack the method, which gives `None`.
     pub async fn search_audit(
         &self,
         target: NodeId,
         member: &Member,
         AuditSearch { secret, since_ms, from, limit }: &AuditSearch,
-    ) -> Result<Option<pb::SearchAuditResponse>, PeerError> {
+    ) -> Result<pb::SearchAuditResponse, PeerError> {
         let peer = self.peer(target, member, Purpose::AuditSearch);
         let request = pb::SearchAuditRequest {
             peer: Some(peer.header()),
@@ -202,10 +199,7 @@ impl Network {
             from: Some(*from),
             timeout_ms: pi_runtime::time::millis(*limit),
         };
-        match peer.call(*limit, async |mut client| client.search_audit(request).await).await {
-            Err(NoAnswer::Status(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
-            answer => Ok(Some(answer?)),
-        }
+        Ok(peer.call(*limit, async |mut client| client.search_audit(request).await).await?)
     }
 
     /// Reports the number and hash of the last record in this node's audit trail to the leader.

@@ -35,7 +35,6 @@ pub(super) struct Closeness {
     pub(super) path_bytes: Option<usize>,
     /// The length of a path that ends inside a name, as `/team` in `/team-b/app`; otherwise 0. Such
     /// a match counts, as for Kubernetes' kubelets, but below all others.
-    /// Compatibility with 0.2.0: it accepts such a match too.
     pub(super) prefix_bytes: usize,
     pub(super) is_exact_host: bool,
 }

@@ -34,7 +34,7 @@ struct Listing {
 impl Catalog {
     /// Adds or replaces a secret. `age` is its creation time and name. `summary` lists its
     /// registries, of which those in `left_out` do not count.
-    /// Compatibility with 0.1.0: its secrets have no summary.
+    /// Stored data: secrets from below log format 7 have no summary.
     pub fn insert(&mut self, age: Age, summary: Option<&Summary>, left_out: &Personal) {
         self.remove(&age.name);
 
@@ -43,7 +43,7 @@ impl Catalog {
             self.incomplete.insert(age.clone());
         }
 
-        // Compatibility with 0.6.0: its summaries can list account tokens.
+        // Stored data: summaries up to 0.6.0 can list account tokens.
         let registries = registries.iter().filter(|key| !is_account_token(key) && !left_out.contains(key));
         let addresses: Vec<Address> = registries.filter_map(|key| Address::parse(key)).collect();
         for address in &addresses {

@@ -69,8 +69,8 @@ impl Summary {
     }
 
     /// Corrects a stored summary for its readers.
-    /// Compatibility with 0.6.0: it counted a Docker account's tokens as logins. The expiry of such
-    /// a summary may be a token's, so it becomes unknown.
+    /// Stored data: summaries up to 0.6.0 count a Docker account's tokens as logins. The expiry of
+    /// such a summary may be a token's, so it becomes unknown.
     ///
     /// Never store or replicate the result: replicas of all versions must keep the same bytes.
     #[must_use]

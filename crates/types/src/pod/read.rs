@@ -131,7 +131,6 @@ fn remove_server_fields(object: &mut Map<String, Value>) -> Option<&'static str>
 }
 
 /// Kubernetes reads a key without a value as an empty string. The manifest is stored that way.
-/// Compatibility with 0.2.0: it refuses a null there.
 fn fill_missing_values(manifest: &mut Value) {
     for path in ["/metadata/labels", "/metadata/annotations", "/spec/nodeSelector"] {
         let Some(Value::Object(map)) = manifest.pointer_mut(path) else { continue };

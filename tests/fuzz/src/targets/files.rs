@@ -208,7 +208,7 @@ fn gateway_config(input: &[u8]) -> Outcome {
 fn cli_config(input: &[u8]) -> Outcome {
     let file = pi_cli::config::ConfigFile::parse(str::from_utf8(input)?)?;
     // Redacting and printing must not panic either.
-    _ = file.redacted().to_yaml();
+    _ = file.config.redacted().to_yaml();
     Ok(())
 }
 

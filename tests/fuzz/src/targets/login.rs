@@ -60,7 +60,7 @@ const MARKS: &[&[u8]] = &[b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff", b"\0\0", b"
 /// Merges the settings, which runs no command.
 fn exec_user(input: &[u8]) -> Outcome {
     let file = ConfigFile::parse(str::from_utf8(input)?)?.resolved("/a/config".as_ref());
-    _ = file.redacted().to_yaml();
+    _ = file.config.redacted().to_yaml();
     file.settings(&Options::default(), &|_| None, Side::Tenant)?;
     Ok(())
 }

@@ -166,7 +166,6 @@ pub(crate) fn lacks_reach(id: u64, processes: &Processes, region: &InspectRegion
 }
 
 /// How many gateways reach a node. `None` if the node does not answer.
-/// Compatibility with 0.2.0: its nodes do not report this.
 fn gateways_reaching(id: u64, region: &InspectRegionResponse) -> Option<u32> {
     Some(status(id, region)?.gateway_reach.as_ref()?.reaching)
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pi_client::Hidden;
-use pi_client::config::{Keyless, User};
+use pi_client::config::Keyless;
 use pi_client::settings::{given, parse_keys};
 use pi_types::terminal::shell_word;
 
@@ -77,20 +77,17 @@ pub(super) fn set_credentials(args: &SetCredentialsArgs, cx: &Context) -> Result
 
     edit(cx, |target, _| {
         // A new identity replaces the old one, but keeps the user's region.
-        let keyless = if identities == 0 { target.keyless(&args.name) } else { of_file };
         let user = target.config.user_entry(&args.name);
+        let keyless = if identities == 0 { user.keyless() } else { of_file };
         if let Some(file) = file {
             file.write_user(user);
         } else if let Some((access_key, secret_key)) = keys {
             user.set_keys(&access_key, secret_key);
         } else if identities == 1 {
-            *user = User {
-                token: args.token.clone(),
-                insecure_tenant: args.insecure_tenant.as_ref().map(ToString::to_string),
-                insecure_operator: args.insecure_operator.as_ref().map(ToString::to_string),
-                region: user.region.take(),
-                ..User::default()
-            };
+            user.clear_credential();
+            user.token.clone_from(&args.token);
+            user.insecure_tenant = args.insecure_tenant.as_ref().map(ToString::to_string);
+            user.insecure_operator = args.insecure_operator.as_ref().map(ToString::to_string);
         }
 
         set(&mut user.region, region);
@@ -104,9 +101,9 @@ pub(super) fn set_credentials(args: &SetCredentialsArgs, cx: &Context) -> Result
                          cannot be combined with a secret key or a fixed token",
                     ));
                 }
-                *user = User { region: user.region.take(), ..User::default() };
+                user.clear_credential();
             }
-            target.set_keyless(&args.name, keyless);
+            user.set_keyless(keyless);
         }
         Ok(format!("User {:?} set.", args.name))
     })

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use pi_client::causes::left_out_registry;
 use pi_client::settings::Side;
 use pi_types::docker_config::{HUB, is_docker_hub};
 use pi_types::terminal::{shell_path, shell_word};
@@ -146,8 +145,7 @@ async fn list(helper: &Path, checks: &mut Vec<Check>) -> Result<Vec<String>, Str
         .map_err(|_| failed("the credential helper's response is not a list of registries"))?;
 
     // The helper must not fail a `list`, so it reports problems on standard error only.
-    let in_words = || answer.warnings.iter().filter_map(|warning| left_out_registry(warning)).collect();
-    let left_out = answer.explanation.left_out.unwrap_or_else(in_words);
+    let left_out = answer.explanation.left_out;
     checks.extend(left_out.iter().map(|(registry, why)| Check::failed(registry, why)));
 
     match (listed.is_empty() && left_out.is_empty(), answer.warnings.is_empty()) {

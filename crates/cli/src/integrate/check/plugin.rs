@@ -17,7 +17,6 @@ use crate::payload::docker_login::Exchange;
 /// Longer than the plugins' own 5 s and their DNS lookups, so that they can report their error.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(6).saturating_add(pi_net::dns::LOOKUP_MAX);
 /// Makes a plugin print an [`Explanation`].
-/// Compatibility with 0.2.0: its plugins ignore it.
 const EXPLAIN: &str = "PI_EXPLAIN";
 
 /// The command with which a program runs its plugin.
@@ -51,7 +50,7 @@ pub(super) struct PluginOutput {
 pub(super) struct Explanation {
     pub region: String,
     pub namespace: String,
-    /// Empty if the plugin found no credential, or is too old to explain.
+    /// Empty if the plugin found no credential.
     pub secret: String,
     /// The key of the payload's entry.
     pub entry: String,
@@ -63,10 +62,8 @@ pub(super) struct Explanation {
     /// If the plugin found no credential and may list secrets: the registries that have one.
     pub registries: Option<Vec<String>>,
     /// The registries that a `list` has skipped, each with its cause.
-    /// Compatibility with 0.4.0: its plugins omit this.
-    pub left_out: Option<Vec<(String, String)>>,
+    pub left_out: Vec<(String, String)>,
     /// Why some of the plugin's regions would not return the login.
-    /// Compatibility with 0.6.2: its plugins omit this.
     pub failover_faults: Vec<String>,
     /// The answer to [`Plugin::setup`].
     pub setup: Option<Setup>,
@@ -86,8 +83,6 @@ pub(super) struct Setup {
     pub cluster: String,
     pub regions: Vec<String>,
     /// The regions that the gateway reports as down.
-    /// Compatibility with 0.6.2: its plugins omit this.
-    #[serde(default)]
     pub unreachable: Vec<String>,
     /// The configured credential's access key, if that credential has no secret key.
     pub keyless_access_key: Option<String>,

@@ -1,8 +1,4 @@
 //! `pi secret list --deleted`: the deleted secrets that a rollback can restore.
-//!
-//! The list has a method of its own.
-//! Compatibility with 0.9.0: its regions would ignore a new field of `List`, and so report their
-//! existing secrets as deleted.
 
 use std::cell::Cell;
 

@@ -5,8 +5,7 @@
 //! group's files are never deleted: after a restore, that group may be another installation's.
 //!
 //! A name is `REGION-nodeID-TIME-GROUP.pibackup` ([`backup_name`]).
-//! Compatibility with 0.6.2: it writes no `-GROUP`, and so neither counts nor deletes files that
-//! have one.
+//! Stored data: the names of backups up to 0.6.2 have no `-GROUP`.
 
 use std::fs::{self, File};
 use std::io::BufReader;

@@ -13,9 +13,6 @@ use crate::core::Call;
 use crate::operations::Operations;
 use crate::{Failure, Result};
 
-/// The log format of versions that do not report theirs.
-const UNREPORTED_FORMAT: u32 = 5;
-
 /// The node that a change of members may add.
 #[derive(Clone, Copy)]
 pub(super) struct JoiningNode<'a> {
@@ -96,7 +93,7 @@ impl Operations {
         };
 
         // The node must be able to read the region's log, and must not have one of its own.
-        let reads = peer.log_format.max(UNREPORTED_FORMAT);
+        let reads = peer.log_format;
         let needed = self.core.replica().log_format();
         if reads < needed {
             return not_ready(format!(

@@ -49,7 +49,7 @@ impl<'a> Batch<'a> {
     }
 
     /// The batch's highest synced mark.
-    /// Compatibility with 0.1.0: its batches have none.
+    /// Stored data: the batches of 0.1.0 have none.
     pub(super) fn synced(&self) -> Option<u64> {
         let mut operations = Decoder(self.operations);
         let mut synced = None;

@@ -3,8 +3,7 @@
 //! `cargo xtask compat` and `cargo xtask test --all` name the release's folder in
 //! `PI_RELEASED_BIN_DIR`. Without the variable, the tests are skipped.
 //!
-//! The checks use only commands and fields of 0.1.0, so they apply to every release. The intended
-//! differences are listed in [`build::Gap`].
+//! The intended differences are listed in [`build::Gap`].
 
 mod audit;
 mod build;

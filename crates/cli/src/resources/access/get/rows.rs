@@ -156,9 +156,7 @@ async fn issuers(region: Region<'_>, now_ms: i64) -> Result<Vec<Row>> {
 }
 
 fn issuer(on_nodes: &[(u64, &IssuerStatus)], members: usize, now_ms: i64) -> Option<Row> {
-    // Compatibility with 0.3.0: its nodes report only the text of the settings.
-    let (_, IssuerStatus { name, settings, kind, url, owner_claims, .. }) =
-        on_nodes.iter().max_by_key(|(_, it)| it.url.len())?;
+    let (_, IssuerStatus { name, settings, kind, url, owner_claims, .. }) = on_nodes.first()?;
 
     let failure = on_nodes.iter().map(|(_, it)| &it.failure).find(|failure| !failure.is_empty());
     let keys = match (on_nodes.iter().all(|(_, it)| it.keys_end_ms > now_ms), failure) {
@@ -168,8 +166,7 @@ fn issuer(on_nodes: &[(u64, &IssuerStatus)], members: usize, now_ms: i64) -> Opt
         (false, Some(_)) => "missing",
     };
 
-    let shown_url = if url.is_empty() { settings } else { url };
-    let cells = [or_none(kind), shown_url.clone(), format!("{}/{members}", on_nodes.len()), keys.to_owned()];
+    let cells = [kind.clone(), url.clone(), format!("{}/{members}", on_nodes.len()), keys.to_owned()];
     let value = json!({
         "apiVersion": API_VERSION,
         "kind": "Issuer",

@@ -83,13 +83,6 @@ async fn a_restore_needs_new_ids_the_right_installation_and_a_confirmation() {
 
         let lines = "  nodes = [4, 5, 6]\n  removed = [1, 2, 3]";
         operator.refused("restore us.pibackup --yes", &[lines]).await;
-        // The backup may also follow `--`, as in 0.13.0.
-        operator
-            .refused(
-                "pi cluster restore -f cluster.toml -r us-central1 --chart $CHART -- us.pibackup",
-                &[lines],
-            )
-            .await;
 
         operator.edit("nodes = [1, 2, 3]", lines);
         operator.refused("restore us.pibackup", &["the restore was not confirmed"]).await;

@@ -2,7 +2,7 @@
 
 use pi_client::{CallOptions, secrets};
 use pi_e2e::request::create;
-use pi_e2e::{Exit, US, eventually, payload, shared, tenant};
+use pi_e2e::{Exit, US, eventually, payload, tenant};
 use serde_json::json;
 
 use super::fixture::{Site, account_path, data, end, secret_path};

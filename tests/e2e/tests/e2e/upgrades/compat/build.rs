@@ -8,20 +8,14 @@ use pi_test_report::RELEASED_BIN_DIR;
 
 /// An intended difference between earlier releases and this checkout. A test asserts the described
 /// behaviour for a build that [has](Build::has) the gap, and today's behaviour for the others.
+///
+/// Rolling upgrade from 0.14.0: each variant describes that release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
-    /// It has no credential plugins, and its nodes do not know the plugins' request.
-    Plugins,
-    /// Its `pi` refuses a credential file that also contains the connection settings.
-    ConnectionInCredentialFile,
-    /// Its `pi` refuses a configuration that `pi config import` wrote.
-    ImportedConfiguration,
-    /// Its `pi apply` refuses an export that contains `metadata.registries`.
-    RegistriesInExport,
-    /// Its node reports a credential with the role `pull` as corrupt, before it checks the format.
-    PullRoleInState,
     /// Its `pi` makes a change in the default namespace if `--namespace` is empty.
     EmptyOptionInChange,
+    /// Its `pi cluster status -o json` repeats each node's `version` as `reportedVersion`.
+    ReportedVersion,
 }
 
 /// The major, minor and patch number of a release.
@@ -31,12 +25,7 @@ impl Gap {
     /// The last release that has the gap.
     fn last_release(self) -> Version {
         match self {
-            Gap::Plugins
-            | Gap::ConnectionInCredentialFile
-            | Gap::ImportedConfiguration
-            | Gap::RegistriesInExport
-            | Gap::PullRoleInState => [0, 1, 0],
-            Gap::EmptyOptionInChange => [0, 14, 0],
+            Gap::EmptyOptionInChange | Gap::ReportedVersion => [0, 14, 0],
         }
     }
 }
@@ -84,14 +73,9 @@ impl Build {
 }
 
 fn version(dir: &Path) -> Version {
-    let pi = |args: &[&str]| Command::new(dir.join("pi")).args(args).output().unwrap();
-    let printed = String::from_utf8(pi(&["--version"]).stdout).unwrap();
+    let output = Command::new(dir.join("pi")).arg("--version").output().unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
     let numbers = printed.split_whitespace().nth(1).unwrap().split('.');
     let numbers: Vec<u32> = numbers.map(|number| number.parse().unwrap()).collect();
-
-    match Version::try_from(numbers).unwrap() {
-        // Release 0.2.0 also prints the version 0.1.0, but it has the command `pi integrate`.
-        [0, 1, 0] if pi(&["integrate", "--help"]).status.success() => [0, 2, 0],
-        version => version,
-    }
+    Version::try_from(numbers).unwrap()
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::build::{Build, Gap};
 use super::plugins;
-use super::site::{Site, await_pulled, refused};
+use super::site::{Site, await_pulled};
 
 /// Hands a credential file, configuration files and an exported secret from `writer` to `reader`.
 pub async fn hand_over(site: &Site, writer: &Build, reader: &Build) {
@@ -18,18 +18,7 @@ pub async fn hand_over(site: &Site, writer: &Build, reader: &Build) {
 
     // The reader takes the keys from the credential file.
     let pi = Pi::with_config(site.new_path()).with_programs(reader.dir());
-    if reader.has(Gap::ConnectionInCredentialFile) {
-        let set = ["config", "set-credentials", "alice", "--from-file", &credential];
-        refused(&pi, &set, "not a file of 'pi credential create'").await;
-
-        // The remedy of `docs/operating/api-credentials.md`.
-        let plain = site.new_path();
-        site.operator(writer).ok(&[&create[..], &["--offline", "--output", &plain]].concat()).await;
-        site.operator(writer).ok(&["credential", "create", "--resume", &plain]).await;
-        configure(site, &pi, &plain).await;
-    } else {
-        configure(site, &pi, &credential).await;
-    }
+    configure(site, &pi, &credential).await;
     assert_lists_the_secret(&pi).await;
 
     // The reader uses and changes the writer's configuration, which the writer can still use.
@@ -41,20 +30,11 @@ pub async fn hand_over(site: &Site, writer: &Build, reader: &Build) {
     reading.ok(&["config", "set-context", "spare", "--cluster", "pi-dev", "--user", "alice"]).await;
     assert_lists_the_secret(&writing).await;
 
-    if !writer.has(Gap::ImportedConfiguration) {
-        use_imported_configuration(site, &credential, writer, reader).await;
-    }
-    if !writer.has(Gap::Plugins) && !reader.has(Gap::Plugins) {
-        plugins::assert_both_answer(site, &Pi::with_config(&credential).with_programs(reader.dir())).await;
-    }
+    use_imported_configuration(site, &credential, writer, reader).await;
+    plugins::assert_both_answer(site, &Pi::with_config(&credential).with_programs(reader.dir())).await;
 
     let export = site.write(writing.ok(&["secret", "get", "regcred", "--reveal", "-o", "yaml"]).await.out);
-    let apply = ["apply", "-f", &export];
-    if reader.has(Gap::RegistriesInExport) {
-        refused(&reading, &apply, "metadata.registries").await;
-    } else {
-        assert_eq!(reading.ok(&apply).await.out, "secret/regcred unchanged\n");
-    }
+    assert_eq!(reading.ok(&["apply", "-f", &export]).await.out, "secret/regcred unchanged\n");
 }
 
 /// Writes a configuration with the commands of `pi config`.
@@ -71,12 +51,7 @@ async fn use_imported_configuration(site: &Site, credential: &str, writer: &Buil
     let config = site.new_path();
     Pi::with_config(&config).with_programs(writer.dir()).ok(&["config", "import", credential]).await;
 
-    let pi = Pi::with_config(&config).with_programs(reader.dir());
-    if reader.has(Gap::ImportedConfiguration) {
-        refused(&pi, &["secret", "list"], &config).await;
-    } else {
-        assert_lists_the_secret(&pi).await;
-    }
+    assert_lists_the_secret(&Pi::with_config(&config).with_programs(reader.dir())).await;
 }
 
 async fn assert_lists_the_secret(pi: &Pi) {
@@ -109,7 +84,14 @@ pub async fn compare_json(site: &Site, released: &Build, current: &Build) {
     }
 
     let [old, new] = &operators;
-    assert_keeps_fields(&healthy_status(old).await, &healthy_status(new).await, "pi cluster status: ");
+    let mut old_status = healthy_status(old).await;
+    if released.has(Gap::ReportedVersion) {
+        for node in old_status["regions"][0]["nodes"].as_array_mut().unwrap() {
+            let reported = node.as_object_mut().unwrap().remove("reportedVersion");
+            assert_eq!(reported.as_ref(), node.get("version"));
+        }
+    }
+    assert_keeps_fields(&old_status, &healthy_status(new).await, "pi cluster status: ");
 }
 
 /// The JSON of `pi cluster status` once it has no alarm, apart from those of a busy machine.

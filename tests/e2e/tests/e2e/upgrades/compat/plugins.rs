@@ -4,29 +4,20 @@ use pi_e2e::request::provider_request;
 use pi_e2e::{Exit, Pi, tenant};
 use serde_json::{Value, json};
 
-use super::build::{Build, Gap};
+use super::build::Build;
 use super::site::{PASSWORD, Site, USER};
 
 const HELPER: &str = "docker-credential-pi";
 const PROVIDER: &str = "pi-credential-provider";
 
-/// Gets the registry's login from both plugins of a build, if the build has them.
+/// Gets the registry's login from both plugins of a build.
 pub async fn get_credentials(site: &Site, build: &Build) {
-    if build.has(Gap::Plugins) {
-        return;
-    }
     let tenant = tenant("plugins");
     site.create_login(&site.admin(&tenant, build).await, "regcred").await;
 
-    let nodes_know_plugins = !site.build_of_node(1).has(Gap::Plugins);
-    let role = if nodes_know_plugins { "pull" } else { "access" };
     let file = site.new_path();
-    let machine = site.operator(build).create_credential("machine", &tenant, role, file.as_ref()).await;
-    if nodes_know_plugins {
-        assert_both_answer(site, &machine).await;
-    } else {
-        assert_both_report_old_nodes(site, &machine).await;
-    }
+    let machine = site.operator(build).create_credential("machine", &tenant, "pull", file.as_ref()).await;
+    assert_both_answer(site, &machine).await;
 }
 
 /// Expects the registry's login from both plugins, and none for another registry.
@@ -43,17 +34,6 @@ pub async fn assert_both_answer(site: &Site, machine: &Pi) {
     assert_eq!((ran.code, ran.out.as_str()), (Exit::Error, "credentials not found in native keychain\n"));
     let answer = answer_of(machine, PROVIDER, &[], &provider_request("other.example.com/team/app")).await;
     assert_eq!(answer["auth"], Value::Null);
-}
-
-async fn assert_both_report_old_nodes(site: &Site, machine: &Pi) {
-    let registry = site.registry.address();
-    let helper = machine.run_plugin(HELPER, &["get"], registry).await.unwrap();
-    let provider =
-        machine.run_plugin(PROVIDER, &[], &provider_request(&format!("{registry}/team/app"))).await.unwrap();
-
-    for ran in [helper, provider] {
-        ran.exits(Exit::Error).reports("Upgrade the region");
-    }
 }
 
 async fn answer_of(machine: &Pi, plugin: &str, args: &[&str], input: &str) -> Value {

@@ -12,7 +12,7 @@ use pi_e2e::{Load, Pi, US, await_caught_up, await_equal_replicas, eventually, te
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use super::build::{Build, Gap};
+use super::build::Build;
 use super::plugins;
 use super::site::{Site, Watch, await_pod, await_pulled, refused};
 
@@ -79,17 +79,10 @@ async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() 
         assert_downgrade_fails(&mut site, &released, "upgrade this node").await;
     }
 
-    // The role `pull` and a secret's list of registries need the newest log format.
     plugins::get_credentials(&site, &current).await;
     let pi = site.admin(&tenant("newest"), &current).await;
     site.create_login(&pi, "regcred").await;
     assert!(pi.ok(&["secret", "list"]).await.out.contains(site.registry.address()));
-
-    if released_format < current_format {
-        let is_misread = released.has(Gap::PullRoleInState);
-        let message = if is_misread { "a credential does not decode" } else { "upgrade this node" };
-        assert_downgrade_fails(&mut site, &released, message).await;
-    }
 }
 
 /// The region during the upgrade.

@@ -7,8 +7,6 @@ use pi_test_report::markdown;
 use crate::manual::guides::shell_in;
 
 const EMERGENCIES: &str = "docs/operating/emergencies.md";
-/// The blocks of earlier guides, which `pi-region rotate KEY abandon` has replaced.
-const COPIED: &str = "tests/e2e/tests/e2e/manual/guides/again/copied.md";
 
 /// Installs a node and a gateway below `~/machines`, and defines the tests' functions.
 const SITE: &str = r#"
@@ -78,33 +76,6 @@ fn assert_survives(prepare: &str, blocks: &[String], failing: &str, is_done: &st
             }
         }
     }
-}
-
-#[test]
-#[ignore = "slow"]
-fn abandoning_a_rotation_survives_failed_commands() {
-    let blocks = blocks(COPIED, "Abandon a rotation");
-    let (save, is_as_saved) = ("cp -a $node ~/saved", "diff -r -x '*serial*' $node ~/saved");
-    for (kind, block) in ["seal-key", "ca"].into_iter().zip(blocks.chunks(1)) {
-        assert_survives(&format!("{save}; rotate {kind} add"), block, "sed mv pi-region ssh", is_as_saved);
-    }
-
-    // An active key stays, whether or not the operator's copy shows that it is active.
-    let activate = format!("rotate seal-key add activate; rotate ca add activate; {save}");
-    assert_survives(&activate, &blocks, "head", is_as_saved);
-    let outdated = format!("cp -a keys ~/copy; {activate}; rm -r keys; mv ~/copy keys");
-    assert_survives(&outdated, &blocks, "ssh", is_as_saved);
-}
-
-#[test]
-#[ignore = "slow"]
-fn returning_to_the_old_ca_survives_failed_commands() {
-    assert_survives(
-        "rotate ca add; cp -a keys/ca ~/added; rotate ca activate",
-        &blocks(COPIED, "Return to the old CA"),
-        "head mv sed pi-region ssh",
-        "cmp ~/added/ca.crt $node/ca.crt; diff -r ~/added/next keys/ca/next",
-    );
 }
 
 #[test]
