@@ -2,8 +2,8 @@
 Each run takes a backup, checks it, and passes it to the operator's container. The three steps are
 containers of one pod, which run one after the other.
 
-Compatibility with 0.11.1: with `--reuse-values`, a release of its chart lacks `backup` or any key
-below it. So this file repeats the defaults of values.yaml.
+Stored data: with `--reuse-values`, a release that began with the chart of 0.11.1 lacks `backup` or
+any key below it. So this file repeats the defaults of values.yaml.
 */}}
 {{- if (.Values.backup).enabled }}
 {{- $backup := .Values.backup }}

@@ -3,7 +3,7 @@ With a domain, each node has a second Service for the gateways of other regions.
 client port, so the Raft port stays inside the namespace.
 */}}
 {{- with $domain := .Values.generated.domain }}
-{{- /* Compatibility with 0.7.1: `--reuse-values` from its chart brings no defaults here. */}}
+{{- /* Stored data: with `--reuse-values`, a release that began with 0.7.1 has no defaults here. */}}
 {{- $service := $.Values.node.externalService | default dict }}
 {{- $type := $service.type | default "LoadBalancer" }}
 {{- if and (eq $type "LoadBalancer") (not $service.loadBalancerSourceRanges) }}

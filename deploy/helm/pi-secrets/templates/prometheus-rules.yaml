@@ -2,8 +2,8 @@
 Pi's alerts for the Prometheus Operator. A chart can read only its own files, so `alerts` has copies
 of those in deploy/prometheus.
 
-Compatibility with 0.13.0: with `--reuse-values`, a release of its chart lacks the defaults below
-`prometheusRules`. So this file repeats them.
+Stored data: with `--reuse-values`, a release that began with the chart of 0.13.0 lacks the defaults
+below `prometheusRules`. So this file repeats them.
 */}}
 {{- if (.Values.prometheusRules).enabled }}
 {{- $values := .Values.prometheusRules }}

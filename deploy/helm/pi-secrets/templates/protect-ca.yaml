@@ -45,8 +45,8 @@ spec:
         variables.cas.map(ca, (ca in variables.present ? variables.present[ca] : '') + '>' +
         (ca in variables.wanted ? variables.wanted[ca] : ''))
   validations:
-    # Compatibility with 0.5.0: a file without annotations is from that release, and so older than
-    # the Secret that has them.
+    # Stored data: a file without annotations is from 0.5.0, and so older than the Secret that has
+    # them.
     - expression: >-
         'active>replaced' in variables.steps || 'active>retired' in variables.steps ||
         'active>restored' in variables.steps ||

@@ -5,7 +5,7 @@ use pi_test_report::RELEASED_BIN_DIR;
 use serde_json::json;
 
 use crate::site::{Release, Site};
-use crate::{backups, by_hand, stages};
+use crate::{backups, stages};
 
 /// With this option, the new chart gets the old chart's defaults, which lack every new value.
 const REUSE_VALUES: &str = "helm upgrade pi -n pi --reuse-values --wait --wait-for-jobs --timeout 30m";
@@ -35,7 +35,7 @@ pub async fn upgrade(site: &mut Site<'_>) -> Result<()> {
     site.run(&format!("{REUSE_VALUES} {chart:?} -f backup.yaml")).await?;
     let name = backups::run_now(site).await?;
     backups::fetch(site, &name).await?;
-    by_hand::run_as_in_0_13(site, "roll_out").await?;
+    site.deploy().await?;
 
     let image = site.use_release(&checkout).await?.into();
     stages::check_order(&site.deploy().await?)?;

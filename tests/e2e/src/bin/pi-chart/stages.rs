@@ -56,12 +56,12 @@ pub const SERIES: [&[&str]; 6] = [
     ],
     &["trial", "killed", "abandoned", "atomic", "refused", "resumed"],
     &["kms", "evict", "rewind"],
-    &["plain", "steps-0.13", "steps-0.12", "template"],
+    &["plain"],
     &["previous"],
 ];
 
 /// The stages in which the region stops serving, so that the load runs only before them.
-const WITH_DOWNTIME: [&str; 15] = [
+const WITH_DOWNTIME: [&str; 12] = [
     "bucket",
     "retained",
     "reinstall",
@@ -74,9 +74,6 @@ const WITH_DOWNTIME: [&str; 15] = [
     "older",
     "recreate",
     "namespace",
-    "steps-0.13",
-    "steps-0.12",
-    "template",
 ];
 
 /// The heading of the section that removes a region.
@@ -156,9 +153,6 @@ async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
         "older" => restores::restore_with_older_keys(site).await,
         "recreate" => gitops::create_the_application_at_an_earlier_commit(site).await,
         "namespace" => gitops::lose_the_namespace_and_restore(site).await,
-        "steps-0.13" => by_hand::restore_as_in_0_13(site).await,
-        "steps-0.12" => by_hand::restore_as_in_0_12(site).await,
-        "template" => by_hand::apply_the_rendered_chart(site).await,
         _ => bail!("unknown stage"),
     }
 }
@@ -169,7 +163,6 @@ async fn install(name: &str, site: &mut Site<'_>) -> Result<()> {
         "trial" => install_a_trial(site).await?,
         "kms" => kms::install(site).await?,
         "plain" => by_hand::install(site).await?,
-        "previous" => by_hand::install_as_in_0_13(site).await?,
         _ => drop(site.follow("Install", "--new").await?),
     }
     site.restrict_namespace("pi").await?;
