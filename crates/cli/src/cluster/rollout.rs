@@ -22,7 +22,7 @@ mod revision;
 pub(super) mod rules;
 mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
@@ -34,7 +34,7 @@ use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
 
 use self::pods::{CLAIMS, Namespace, PODS, Pod, Pods, STATEFUL_SETS};
-use self::revision::Revision;
+use self::revision::{Revision, chart_variable};
 use self::rules::{Deployed, Listed, Values, Verdict};
 use super::file::order::{self, Next, Process, Processes};
 use super::file::region::FileRegion;
@@ -115,12 +115,8 @@ async fn step(
 ) -> Result<Step> {
     // A Helm *revision* is one installation, upgrade or rollback. Stop the Jobs of earlier ones,
     // and fail if a later one is being rolled out. The result is this Job's revision.
-    // Compatibility with 0.4.0: it is `None` under the chart of that release, whose Jobs lack the
-    // permissions to clean up after other revisions.
     let revision = Revision::take_over(namespace, cx).await?;
-    if let Some(revision) = &revision {
-        revision.stop_earlier_rollouts(cx).await?;
-    }
+    revision.stop_earlier_rollouts(cx).await?;
 
     // Restart stopped pods first. That needs no answer from the region, which may be down.
     let pods = namespace.pods(target.region).await?;
@@ -139,10 +135,8 @@ async fn step(
 
     // A failed Helm revision may have left nodes that are neither in the file nor members. Delete
     // their StatefulSets and Services first, because a new node's pod may need their machine.
-    if let Some(revision) = revision {
-        let needed: BTreeSet<u64> = target.region.nodes.keys().chain(seen.members.keys()).copied().collect();
-        revision.delete_other_nodes(&needed, cx).await?;
-    }
+    let needed: BTreeSet<u64> = target.region.nodes.keys().chain(seen.members.keys()).copied().collect();
+    revision.delete_other_nodes(&needed, cx).await?;
 
     let Some(status) = target.leader_status().await? else {
         return Ok(Step::Wait(NO_LEADER.to_owned()));
@@ -217,6 +211,7 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> R
 pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
+    chart_variable("CHART_IMAGE", cx)?;
     let release = Values::from_variables(|name| cx.var(name).map(str::to_owned)).map_err(Failure::local)?;
     let judge = async || {
         let deployed = read_deployed(file, region, &release, &namespace, cx).await?;
@@ -232,9 +227,7 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     // again, because that rollout may have added a node meanwhile.
     let revision = Revision::take_over(&namespace, cx).await?;
     let mut verdict = judge().await?;
-    if let Some(revision) = &revision
-        && revision.stop_earlier_rollouts(cx).await?
-    {
+    if revision.stop_earlier_rollouts(cx).await? {
         let stopped = "However, the previous release's unfinished Job was stopped. Deploy again to finish it";
         verdict = judge().await.map_err(|failure| Failure::local(format!("{failure}\n{stopped}")))?;
     }
@@ -244,9 +237,7 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
         Verdict::Shrink(smaller) => FileRegion::open(file, &smaller, cx).await?.converge(cx).await?,
         Verdict::StartAgain => {
             // Helm does not delete the nodes of a failed revision, and a GitOps tool may not prune.
-            if let Some(revision) = revision {
-                revision.delete_other_nodes(&region.nodes.keys().copied().collect(), cx).await?;
-            }
+            revision.delete_other_nodes(&region.nodes.keys().copied().collect(), cx).await?;
             cx.line(
                 "a node is held, so only the nodes of the cluster file stay. No volume is deleted".to_owned(),
             );
@@ -258,7 +249,8 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
 /// Refuses to remove an issuer that is in use. It asks the region only if the release lacks an
 /// issuer of a deployed node, so that no other release waits for a region that is down.
 async fn check_issuers(file: &ClusterFile<'_>, region: &Region, deployed: &Deployed, cx: &Context) -> Result {
-    // The Jobs' cluster file has no issuers. An earlier chart does not set the variable.
+    // The Jobs' cluster file has no issuers.
+    // Rolling upgrade from 0.14.0: its chart does not set the variable.
     let Some(kept) = cx.var("CHART_NODE_CONFIG").and_then(issuers::of_node_config) else { return Ok(()) };
 
     let configs = deployed.stateful_sets.values().map(|set| &set.config);
@@ -269,7 +261,7 @@ async fn check_issuers(file: &ClusterFile<'_>, region: &Region, deployed: &Deplo
     issuers::check(file, region, &kept, cx).await
 }
 
-/// Reads what the rules need, as far as the chart that runs this image permits it.
+/// Reads what the rules need.
 async fn read_deployed(
     file: &ClusterFile<'_>,
     region: &Region,
@@ -277,18 +269,10 @@ async fn read_deployed(
     namespace: &Namespace,
     cx: &Context,
 ) -> Result<Deployed> {
-    // Compatibility with 0.4.0: its hook may not list pods.
-    let may_list_pods = cx.var("CHART_JOB").is_some();
-    // Compatibility with 0.13.0: its hook may list claims only while a node is held.
-    let may_list_claims = release.is_held || release.image.is_some();
-    let list = async |kind, is_permitted| {
-        if is_permitted { namespace.list(kind).await } else { Ok(BTreeMap::new()) }
-    };
-
     let mut deployed = Deployed::new(&Listed {
         stateful_sets: namespace.list(STATEFUL_SETS).await?,
-        pods: list(PODS, may_list_pods).await?,
-        claims: list(CLAIMS, may_list_claims).await?,
+        pods: namespace.list(PODS).await?,
+        claims: namespace.list(CLAIMS).await?,
     });
 
     // A new namespace gets the Jobs' credential only after this check.

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -24,8 +23,7 @@ pub(crate) const CA_FILE: &str = "ca.crt";
 pub(crate) const SEAL_FILE: &str = "seal.keys";
 /// The file with the key that hashes secret names in a node's audit trail.
 pub(crate) const NAMES_KEY_FILE: &str = "audit-names.key";
-/// A file with a number that rises whenever the machine's file changes.
-/// Compatibility with 0.5.0: its `install` refuses a machine's file without it.
+/// Stored data: a machine's file up to 0.14.0 has this number, which rose with each change.
 pub(crate) const SERIAL_FILE: &str = "serial";
 
 /// The servers of one machine.
@@ -79,21 +77,8 @@ impl Program {
 }
 
 impl Bundle {
-    /// The text of the machine's file, which replaces the text `old`. A change raises the serial to
-    /// at least the current time, so that it also rises if the old file is lost.
-    pub(crate) fn into_text(mut self, old: &str) -> Result<String> {
-        let last = Self::parse(old).ok().and_then(|old| old.servers.first().map(Server::serial)).unwrap_or(0);
-        let text = self.text_with_serial(last)?;
-        if text == old {
-            return Ok(text);
-        }
-        self.text_with_serial(Timestamp::now().as_millisecond().max(last.saturating_add(1)))
-    }
-
-    fn text_with_serial(&mut self, serial: i64) -> Result<String> {
-        for server in &mut self.servers {
-            server.files.insert(SERIAL_FILE.to_owned(), format!("{serial}\n"));
-        }
+    /// The text of the machine's file.
+    pub(crate) fn to_text(&self) -> Result<String> {
         Ok(STAMP.on(&toml::to_string(self)?))
     }
 

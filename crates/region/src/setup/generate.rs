@@ -1,8 +1,8 @@
 //! `pi-region generate`: checks the cluster file, completes the directory `keys`, and writes each
 //! machine's file.
 //!
-//! Except for a serial number in a changed machine's file, the output depends only on the cluster
-//! file and the directories `keys` and `formed` (the existing regions). A rerun changes no byte.
+//! The output depends only on the cluster file and the directories `keys` and `formed` (the
+//! existing regions). A rerun changes no byte.
 //! Only `edit.rs` and `operator.rs` may ask the regions, to correct those directories.
 
 mod public;
@@ -475,8 +475,7 @@ fn write_hosts(output: &mut Output, bundles: Vec<Bundle>) -> Result<()> {
     let dir = output.dir.join(HOSTS);
     let hosts: Vec<_> = bundles.iter().map(|bundle| bundle.host.clone()).collect();
     for (host, bundle) in hosts.iter().zip(bundles) {
-        let old = disk::read(&dir.join(host)).unwrap_or_default();
-        output.write(&format!("{HOSTS}/{host}"), &bundle.into_text(&old)?, Content::Key)?;
+        output.write(&format!("{HOSTS}/{host}"), &bundle.to_text()?, Content::Key)?;
     }
 
     for path in disk::entries(&dir) {

@@ -120,8 +120,8 @@ impl Rotated {
             record.with_context(|| format!("cannot read {}", dir.join(self.record()).display()))?;
         let Some(text) = files.get(self.file()) else { return Ok(known.holding(&[])) };
 
-        // Compatibility with 0.5.0: its files have no record. Only the ages of their CAs show which
-        // one is new.
+        // Stored data: the files of 0.5.0 have no record. Only the ages of their CAs show which one
+        // is new.
         if self == Self::Cas && !files.contains_key(self.record()) {
             let cas: Vec<_> = Description::all(text).collect();
             for ca in &cas {

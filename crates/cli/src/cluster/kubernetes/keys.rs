@@ -57,7 +57,7 @@ fn cas_of(secret: &Value) -> Stages {
         return recorded;
     }
 
-    // Compatibility with 0.5.0: its Secrets have no annotations.
+    // Stored data: the Secrets of 0.5.0 have no annotations.
     let pem = BASE64.decode(text(&secret["data"]["ca.crt"])).unwrap_or_default();
     let ids = Vec::from_iter(Description::all(&String::from_utf8_lossy(&pem)).map(|ca| ca_name(ca.ca_id())));
     Stages::default().holding(&ids)

@@ -20,11 +20,25 @@ use super::{CHECK_WAIT, RETRY_AFTER};
 use crate::cluster::workload::name_of;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
+use crate::release::Series;
 
 /// The label selector for the chart's objects, encoded for a URL.
 const OF_CHART: &str = "app.kubernetes.io/name%3Dpi-secrets";
 const ROLLOUT_PREFIX: &str = "pi-rollout-";
 const CHECK_PREFIX: &str = "pi-check-";
+
+/// A variable that the chart sets in its Jobs. An older chart does not, and its Jobs lack the
+/// permissions for the checks.
+pub(super) fn chart_variable<'a>(name: &str, cx: &'a Context) -> Result<&'a str> {
+    cx.var(name).ok_or_else(|| {
+        Failure::local(format!(
+            "the variable {name} is not set, so the chart is older than {}. Use the chart of the image's \
+             release, {}",
+            Series::PREVIOUS,
+            env!("CARGO_PKG_VERSION")
+        ))
+    })
+}
 
 /// The revision whose Job runs this command.
 pub(super) struct Revision<'a> {
@@ -35,11 +49,8 @@ pub(super) struct Revision<'a> {
 
 impl<'a> Revision<'a> {
     /// Stops the check Jobs of earlier revisions, and fails if a later one is being rolled out.
-    /// `None` without `CHART_JOB`, the running Job's name.
-    /// Compatibility with 0.4.0: its chart does not set it, and its Jobs lack the permissions for
-    /// this.
-    pub(super) async fn take_over(namespace: &'a Namespace, cx: &Context) -> Result<Option<Self>> {
-        let Some(name) = cx.var("CHART_JOB") else { return Ok(None) };
+    pub(super) async fn take_over(namespace: &'a Namespace, cx: &Context) -> Result<Self> {
+        let name = chart_variable("CHART_JOB", cx)?;
         let jobs = namespace.select(JOBS, OF_CHART).await?;
         let replaced = || Failure::local(format!("a later revision has replaced the Job {name}"));
         let job = jobs.iter().find(|job| name_of(job) == name).ok_or_else(replaced)?;
@@ -48,7 +59,7 @@ impl<'a> Revision<'a> {
         let (checks, earlier_rollouts): (Vec<_>, _) =
             earlier.partition(|job| name_of(job).starts_with(CHECK_PREFIX));
         delete_jobs(namespace, &checks, cx).await?;
-        Ok(Some(Self { namespace, job: job.clone(), earlier_rollouts }))
+        Ok(Self { namespace, job: job.clone(), earlier_rollouts })
     }
 
     /// Stops the rollout Jobs of earlier revisions. Returns whether one of them was unfinished.

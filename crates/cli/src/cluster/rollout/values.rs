@@ -21,7 +21,6 @@ pub(in crate::cluster) struct Values {
     /// Whether the value `hold` lists a node.
     pub(super) is_held: bool,
     /// The nodes' image.
-    /// Compatibility with 0.13.0: its chart does not pass it.
     pub(super) image: Option<String>,
     storage: Option<String>,
     storage_class: String,
@@ -29,10 +28,10 @@ pub(in crate::cluster) struct Values {
     /// `None` with a KMS.
     pub(super) seal_secret: Option<String>,
     /// How far each seal key has come in a rotation, such as new, active or retired.
-    /// Compatibility with 0.5.0: its values do not record this.
+    /// Stored data: values that 0.5.0 generated do not record this.
     pub(super) seal_stages: Option<Stages>,
     /// Until when each new node may format its volume.
-    /// Compatibility with 0.12.0: its values do not have these times.
+    /// Stored data: values that 0.12.0 generated do not have these times.
     format_until: BTreeMap<u64, Timestamp>,
 }
 

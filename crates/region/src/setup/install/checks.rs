@@ -282,7 +282,7 @@ impl Plan<'_> {
     }
 
     /// Whether both files lack stages, and the new one has a lower serial.
-    /// Compatibility with 0.5.0: its files have no stages.
+    /// Stored data: a machine's file of 0.5.0 has no stages.
     fn is_earlier_file_without_stages(&self) -> bool {
         let has_stages =
             [&self.installed, &self.files].iter().any(|it| it.contains_key(Rotated::SealKeys.record()));

@@ -96,15 +96,18 @@ fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
         run(bundle, &options, &FakeMachine::default()).map_err(|error| format!("{error:#}"))
     };
 
-    let [_, activated, retired] = [Step::Add, Step::Activate, Step::Retire].map(|step| {
-        let options = rotate::Options { kind: Kind::SealKey, step, region: None, ca_key: None, wait: None };
-        rotate::run(&file, &options).unwrap();
-        let mut bundle = read_bundle(dir.path());
-        // Without the records of the stages, the file is as 0.5.0 generated it.
-        bundle.servers[0].files.retain(|name, _| !is_record(name));
-        install(&bundle).unwrap();
-        bundle
-    });
+    let [_, activated, retired] =
+        [(Step::Add, 1), (Step::Activate, 2), (Step::Retire, 3)].map(|(step, serial)| {
+            let options =
+                rotate::Options { kind: Kind::SealKey, step, region: None, ca_key: None, wait: None };
+            rotate::run(&file, &options).unwrap();
+            let mut bundle = read_bundle(dir.path());
+            // Without the records of the stages, the file is as 0.5.0 generated it.
+            bundle.servers[0].files.retain(|name, _| !is_record(name));
+            bundle.servers[0].files.insert(SERIAL_FILE.to_owned(), serial.to_string());
+            install(&bundle).unwrap();
+            bundle
+        });
     // The machine has recorded the stages itself, in `seal.stages`.
     assert!(install(&activated).unwrap_err().contains("would bring back the retired seal key"));
 

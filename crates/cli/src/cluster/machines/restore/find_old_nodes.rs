@@ -48,16 +48,6 @@ pub(super) struct OldNodes<'a> {
     pub running: &'a Running<'a>,
 }
 
-/// What runs on the machines that had an old node, and get no new one.
-#[derive(Default)]
-pub(super) struct Elsewhere {
-    /// The machines with an old node.
-    pub hosts: BTreeSet<Host>,
-    /// Whether a server of another cluster or region has taken an address from the backup.
-    /// Compatibility with 0.7.0: its `pi-region restore` would mistake that server for an old node.
-    pub has_foreign: bool,
-}
-
 /// What is at the address of an old node.
 enum Found {
     Nothing,
@@ -112,7 +102,7 @@ impl<'a> OldNodes<'a> {
 
     /// Looks at the machines that had an old node, but get no new one. Fails if a node runs there
     /// that the restore must not stop, or cannot stop.
-    pub(super) async fn on_other_machines(&self, backup: &Backup, cx: &Context) -> Result<Elsewhere> {
+    pub(super) async fn on_other_machines(&self, backup: &Backup, cx: &Context) -> Result<BTreeSet<Host>> {
         let other_hosts = self.other_hosts();
         let look = async |(id, address): &(u64, String)| {
             let host = host_of(address).filter(|host| other_hosts.contains(host))?;
@@ -128,16 +118,15 @@ impl<'a> OldNodes<'a> {
             .filter(|(.., it)| matches!(it, Found::Own { is_running: true } | Found::Unstoppable(_)));
         self.check_not_a_trial(running.map(|(_, address, host, _)| (address, host)).collect(), cx).await?;
 
-        let mut elsewhere = Elsewhere::default();
+        let mut elsewhere = BTreeSet::new();
         for (id, address, host, found) in all {
             match found {
                 Found::Nothing => {}
-                Found::Own { .. } => _ = elsewhere.hosts.insert(host),
+                Found::Own { .. } => _ = elsewhere.insert(host),
                 Found::Foreign => {
                     cx.warn(&format!(
                         "the server at {address} has another CA or region than node {id}, and keeps running"
                     ));
-                    elsewhere.has_foreign |= backup.members.contains_key(&id);
                 }
                 Found::Unstoppable(cause) => {
                     return Err(Failure::local(format!(

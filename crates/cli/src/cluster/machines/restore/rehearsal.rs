@@ -31,10 +31,8 @@ enum Finding {
     PluginFails(String),
     /// The KMS does not answer, and may be down.
     KmsSilent(String),
-    /// The machine's `pi-region` cannot rehearse. Only the first machine runs the real restore.
-    TooOld {
-        is_first: bool,
-    },
+    /// The machine's `pi-region` cannot rehearse.
+    TooOld,
 }
 
 /// What a finding means for the restore, with the text for the operator.
@@ -67,13 +65,7 @@ impl Finding {
             Self::KmsSilent(cause) => Warn(format!(
                 "the rehearsal opened no payload, and neither can the restored node yet: {cause}"
             )),
-            // Such a release would take the foreign server for an old node, and refuse the real
-            // restore after the old nodes were stopped.
-            Self::TooOld { is_first: true } if old.has_foreign => Refuse(ssh::too_old().to_string()),
-            Self::TooOld { .. } => Warn(format!(
-                "the restore was not rehearsed, so the disk and the key were not tried there: {}",
-                ssh::too_old()
-            )),
+            Self::TooOld => Refuse(ssh::too_old().to_string()),
         }
     }
 }
@@ -146,13 +138,7 @@ impl<'a> Source<'a> {
                 let works_elsewhere = old.is_serving && self.opens_on_old_node(old).await?;
                 if works_elsewhere { Finding::PluginFails(cause) } else { Finding::KmsSilent(cause) }
             }
-            Ok(None) => {
-                let is_first = machine.host == self.machines()[0].host;
-                if is_first && self.backup.uses_kms {
-                    self.opens_on_old_node(old).await?;
-                }
-                Finding::TooOld { is_first }
-            }
+            Ok(None) => Finding::TooOld,
         })
     }
 
@@ -202,12 +188,11 @@ mod tests {
 
     #[test]
     fn a_region_that_is_down_is_refused_only_if_the_restore_cannot_work() {
-        let down = Replaced { is_serving: false, hosts: Vec::new(), has_foreign: true };
+        let down = Replaced { is_serving: false, hosts: Vec::new() };
         let refuses = |finding: Finding| matches!(finding.verdict(&down), Verdict::Refuse(_));
 
         assert!(refuses(Finding::WrongKey(String::new())));
-        assert!(refuses(Finding::TooOld { is_first: true }));
-        assert!(!refuses(Finding::TooOld { is_first: false }));
+        assert!(refuses(Finding::TooOld));
         assert!(!refuses(Finding::Failed(String::new())));
         assert!(!refuses(Finding::KmsSilent(String::new())));
         assert!(!refuses(Finding::Opened(Opened { unreadable: 1, ..Opened::default() })));

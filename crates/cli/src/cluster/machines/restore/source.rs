@@ -34,8 +34,6 @@ pub(super) struct Replaced {
     pub is_serving: bool,
     /// The machines that have one of its nodes.
     pub hosts: Vec<Host>,
-    /// Whether a server of another cluster or region has taken an address from the backup.
-    pub has_foreign: bool,
 }
 
 impl<'a> Source<'a> {

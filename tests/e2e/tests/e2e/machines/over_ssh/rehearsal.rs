@@ -16,7 +16,7 @@ const SAME_MACHINES: &str = "nodes = { 4 = '@1', 5 = '@2', 6 = '@3' }\nremoved =
 const STOPPED_FIRST: &str = "nodes = { 4 = '@3', 5 = '@2', 6 = '@1' }\nremoved = [1, 2, 3]";
 const NEW_MACHINE: &str = "nodes = { 4 = '@4' }\nremoved = [1, 2, 3]";
 
-/// Lets a machine answer like 0.7.0.
+/// Lets a machine answer like a release without the rehearsal.
 const CANNOT_REHEARSE: &str = "if [[ $SSH_ORIGINAL_COMMAND = *--rehearse* ]]; then \
      echo \"error: unexpected argument '--rehearse' found\" >&2; exit 2; fi";
 
@@ -107,12 +107,12 @@ async fn an_obstacle_on_a_machine_leaves_the_region_serving_and_blocks_no_repair
     for machine in [1, 2] {
         machines.systemctl(machine, "stop pi-region");
     }
-    let _old = machines.inject(1, Fault::Profile(CANNOT_REHEARSE));
+    let old = machines.inject(1, Fault::Profile(CANNOT_REHEARSE));
+    assert_has(&run(&machines, CONFIRMED, Exit::Error).await, &["too old", "No node was stopped"]);
+    drop(old);
+
     let _failing = machines.inject(2, Fault::DisconnectsAt("--rehearse"));
-    assert_has(
-        &run(&machines, CONFIRMED, Exit::Success).await,
-        &["was not rehearsed", "so the restore may fail too"],
-    );
+    assert_has(&run(&machines, CONFIRMED, Exit::Success).await, &["so the restore may fail too"]);
     assert_eq!(secrets(&alice).await, ["first"]);
 }
 
@@ -140,12 +140,6 @@ async fn a_new_machine_must_open_the_backup_with_its_kms() {
             &["the key cannot open 1 of"],
         );
     }
-    let old = machines.inject(4, Fault::Profile(CANNOT_REHEARSE));
-    assert_has(
-        &assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await,
-        &["the key cannot open 1 of"],
-    );
-    drop(old);
 
     kms.behave(|it| it.slow_key = Some("key-1".to_owned()));
     let printed = assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await;
