@@ -19,6 +19,7 @@
 //! | `apply`, `region` | change a region's members until they match the file |
 //! | `certificates` | read the certificates in the directory, and judge a public one |
 //! | `issuers` | refuse to remove an issuer that is in use |
+//! | `versions` | refuse to upgrade servers that are older than the previous release |
 //! | `order` | choose the next node to restart, for machines and pods |
 //! | `record`, `same_cluster` | remember a formed region, and recognise another cluster's |
 
@@ -32,6 +33,7 @@ pub(super) mod record;
 pub(super) mod region;
 mod routes;
 mod same_cluster;
+pub(super) mod versions;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -38,7 +38,7 @@ use self::revision::{Revision, chart_variable};
 use self::rules::{Deployed, Listed, Values, Verdict};
 use super::file::order::{self, Next, Process, Processes};
 use super::file::region::FileRegion;
-use super::file::{ClusterFile, issuers};
+use super::file::{ClusterFile, issuers, versions};
 use super::wait::{RetryDeadline, cause_of};
 use super::workload::pod_name;
 use crate::config;
@@ -218,6 +218,10 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
         let verdict =
             rules::judge(file, region, &release, &deployed, Timestamp::now()).map_err(Failure::local)?;
         if !matches!(verdict, Verdict::StartAgain) {
+            // No release waits for a region that is down.
+            if deployed.pods.values().any(|pod| pod.serves) {
+                versions::check(file, region, cx).await?;
+            }
             check_issuers(file, region, &deployed, cx).await?;
         }
         Ok::<_, Failure>(verdict)

@@ -80,6 +80,23 @@ fn cluster_status_tells_releases_apart_and_names_the_next_step_of_an_upgrade() {
 }
 
 #[test]
+fn deploy_names_the_servers_that_are_older_than_the_previous_release() {
+    let fake = Fake::start(&["mixed"], &[]);
+    *fake.versions.lock().unwrap() = ("0.13.0", "");
+    let home = home_of(&fake).var("PI_REGION", "");
+    home.file("config", "", 0o600);
+    let nodes = "1 = '127.0.0.1', 2 = '127.0.0.2', 3 = '127.0.0.3'";
+    let file = format!("name = 'dev'\ngateways = ['127.0.0.1']\nregions.mixed.nodes = {{ {nodes} }}\n");
+    home.file("cluster.toml", &file, 0o600);
+
+    for options in ["", " --dry-run"] {
+        let ran = home.run(&format!("cluster deploy -f cluster.toml --config config{options}"));
+        ran.fails(Exit::Error, "node 2 runs 0.2.0, node 3 runs 0.3.0, the gateway runs 0.13.0");
+        ran.reports("First upgrade them to 0.14.0");
+    }
+}
+
+#[test]
 fn a_failed_version_query_does_not_hide_other_versions() {
     let fake = Fake::start(&["eu", "us"], &[]);
     *fake.versions.lock().unwrap() = (CLIENT_VERSION, CLIENT_VERSION);

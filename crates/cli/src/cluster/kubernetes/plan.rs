@@ -11,7 +11,7 @@ use super::kubectl::Kubectl;
 use super::objects::{Change, JOB, Objects, STATEFUL_SET};
 use super::release::{self, Release};
 use super::{GUIDES, keys};
-use crate::cluster::file::{ClusterFile, issuers};
+use crate::cluster::file::{ClusterFile, issuers, versions};
 use crate::cluster::options::DeployArgs;
 use crate::cluster::preview::Preview;
 use crate::cluster::workload::{annotation, image, pod_spec, text};
@@ -56,6 +56,7 @@ impl<'a> Plan<'a> {
         };
         let checked = release.check(&request, cx).await?;
         if let (Ok(_), Some(cx)) = (&release.leader, release::operator_context(file, preview, cx)) {
+            versions::check(file, region, &cx).await?;
             issuers::check(file, region, &issuers::of_region(region), &cx).await?;
         }
 

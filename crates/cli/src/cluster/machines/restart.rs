@@ -27,9 +27,9 @@ use super::gateways::Gateways;
 use super::ssh::{self, GATEWAY, Machine, NODE, Unit};
 use super::{accepted, dial};
 use crate::args;
-use crate::cluster::file::ClusterFile;
 use crate::cluster::file::order::{self, Next, Process, Processes};
 use crate::cluster::file::region::FileRegion;
+use crate::cluster::file::{ClusterFile, versions};
 use crate::cluster::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -117,17 +117,18 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     Ok(())
 }
 
-/// Fails if `pi` is configured for another cluster, or if the cluster's only gateway has refused
-/// its files, and so would not start again. A region that cannot be asked is no obstacle, because
-/// the restart may repair it.
+/// Fails if `pi` is configured for another cluster, if a server is too old, or if the cluster's
+/// only gateway has refused its files, and so would not start again. A region that cannot be asked
+/// is no obstacle, because the restart may repair it.
 async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Context) -> Result {
     let asked = file.cluster.regions.values().map(|region| FileRegion::brief_status(file, region, cx));
-    for answer in join_all(asked).await {
+    for (region, answer) in file.cluster.regions.values().zip(join_all(asked).await) {
         let status = match answer.flatten() {
             Ok(status) => status,
             Err(failure) if failure.is_other_cluster() => return Err(failure),
             Err(_) => continue,
         };
+        versions::check(file, region, cx).await?;
 
         if let [only] = to_restart
             && let Some(cause) = accepted::gateway_refusal(file, only, &status)
