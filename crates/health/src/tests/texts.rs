@@ -20,11 +20,10 @@ fn assert_has(text: &str, part: &str) {
 
 #[test]
 fn an_alarm_states_the_measured_values() {
-    let mut clocks = with(|status| status.clock_ms = NOW_MS + 7_500);
-    status(&mut clocks, 3).clock_ms = NOW_MS;
+    let clocks = with(|status| status.clock_ms = NOW_MS + 7_500);
 
     for (seen, part) in [
-        (clocks, "clocks differ: node 2 is 7 s ahead of node 3 |"),
+        (clocks, "clocks differ: node 2 is 7 s ahead of node 1, node 3 is 0 s ahead of node 1 |"),
         (
             with(|it| it.disk_free_bytes = 100 << 20),
             "has 100 MiB free on its data disk, but needs at least 576 MiB",
