@@ -6,3 +6,4 @@ mod operator;
 mod place;
 mod release;
 mod serving;
+mod surroundings;
