@@ -96,8 +96,12 @@ impl<'a> Plan<'a> {
             }
         };
         let mut lines = vec![
-            images("nodes", node_images(present), self.nodes_image()),
-            images("gateways", gateway_image(present).into_iter().collect(), gateway_image(wanted)),
+            images("nodes", self.present_node_images(), self.nodes_image()),
+            images(
+                "gateways",
+                gateway_image(present).map(|it| self.unpinned(it, gateway_image)).into_iter().collect(),
+                gateway_image(wanted),
+            ),
         ];
 
         // This also shows that the upgrade undoes a `kubectl scale`.
@@ -129,12 +133,23 @@ impl<'a> Plan<'a> {
 
     /// The image that the values give to the nodes.
     fn nodes_image(&self) -> Option<&str> {
-        node_images(&self.checked.rendered).first().copied()
+        node_image(&self.checked.rendered)
+    }
+
+    fn present_node_images(&self) -> BTreeSet<&str> {
+        node_images(&self.release.objects).into_iter().map(|it| self.unpinned(it, node_image)).collect()
+    }
+
+    /// The image that Helm has last applied, if a webhook has replaced its tag by a digest.
+    /// Otherwise the `present` one.
+    fn unpinned<'s>(&'s self, present: &'s str, image_of: fn(&Objects) -> Option<&str>) -> &'s str {
+        let applied = self.checked.by_helm.as_ref().and_then(|helm| image_of(&helm.previous));
+        applied.filter(|applied| present.contains('@') && !applied.contains('@')).unwrap_or(present)
     }
 
     pub(super) fn changes_nodes_image(&self) -> bool {
         self.release.is_formed()
-            && node_images(&self.release.objects).into_iter().any(|it| Some(it) != self.nodes_image())
+            && self.present_node_images().into_iter().any(|it| Some(it) != self.nodes_image())
     }
 
     /// The image that the gateways keep until all nodes have the new one. `None` if their image
@@ -146,12 +161,17 @@ impl<'a> Plan<'a> {
         if wanted != self.nodes_image() || is_set || !self.release.is_formed() {
             return None;
         }
-        self.release.objects.running_gateway_image().filter(|running| Some(*running) != wanted)
+        let running = self.unpinned(self.release.objects.running_gateway_image()?, gateway_image);
+        (Some(running) != wanted).then_some(running)
     }
 }
 
 fn node_images(objects: &Objects) -> BTreeSet<&str> {
     objects.of_nodes(STATEFUL_SET).into_values().filter_map(|set| image(pod_spec(set))).collect()
+}
+
+fn node_image(objects: &Objects) -> Option<&str> {
+    node_images(objects).first().copied()
 }
 
 fn gateway_image(objects: &Objects) -> Option<&str> {

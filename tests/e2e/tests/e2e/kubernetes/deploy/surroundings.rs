@@ -148,7 +148,9 @@ async fn an_upgrade_prints_its_plan_and_replaces_what_was_edited_by_hand() {
     assert_has(printed.split_once("The plan").unwrap().1.split_once("+ helm upgrade").unwrap().0, &plan);
     assert_eq!(operator.ok(certificate).await, generated);
 
-    let unchanged = operator.ok("deploy").await;
+    // A webhook may pin the same image.
+    let pin = "kubectl -n $NS set image statefulsets,deployments --all '*=localhost/pi@sha256:1'";
+    let unchanged = operator.ok(&format!("{pin} >/dev/null && deploy")).await;
     assert_has(&unchanged, &["the nodes keep the image localhost/pi:2"]);
     assert!(!unchanged.contains(" will "), "{unchanged}");
 }
