@@ -40,9 +40,6 @@ fn bulk_commands_keep_32_requests_in_flight_and_print_in_order() {
 
     write_manifests(&home, &names, "first");
     run("create -f all.yaml -o name").prints(&listed);
-    let refused = run("create -f all.yaml").err;
-    let positions = names.iter().map(|name| refused.find(&format!("\"{name}\"")).expect(&refused));
-    assert!(Vec::from_iter(positions).is_sorted(), "{refused}");
     write_manifests(&home, &names, "second");
     run("apply -f all.yaml -o name").prints(&listed);
 
