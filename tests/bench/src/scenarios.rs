@@ -3,7 +3,7 @@
 //! - `pull`, `lookup`, `overload`, `flood`, `soak`, `audit`: one case each.
 //! - `scale`, `watches`, `lists`, `bulk`, `waiting`, `first_pull`: the cases that compare a large
 //!   size with a small one.
-//! - `tenants`, `crowd`, `client`, `plugin`, `user`: credentials, and the ways of calling with them.
+//! - `tenants`, `crowd`, `client`, `plugin`, `user`: credentials, and the ways to call with them.
 //! - `manifests`, `relay`: the input of commands, and their distance from the gateway.
 //! - `generate`: closed-loop and open-loop load.
 //! - `meter`, `table`: the servers' resources, and the results.
