@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use parking_lot::Mutex;
 use pi_proto::problem::Kind;
 use pi_runtime::shutdown::Shutdown;
+use pi_runtime::time::now_ms;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::file::Confirmation;
@@ -30,6 +31,7 @@ pub(crate) struct Backups {
     shutdown: Shutdown,
     /// Allows one backup at a time, because each pins a view of the state and reads all of it.
     permits: Arc<Semaphore>,
+    started_ms: i64,
     last_ms: AtomicI64,
     failure: Mutex<String>,
 }
@@ -37,7 +39,8 @@ pub(crate) struct Backups {
 impl Backups {
     pub(crate) fn new(core: Arc<Core>, config: schedule::Config, shutdown: Shutdown) -> Self {
         let permits = Arc::new(Semaphore::new(1));
-        Self { core, config, shutdown, permits, last_ms: AtomicI64::new(0), failure: Mutex::default() }
+        let (started_ms, last_ms) = (now_ms(), AtomicI64::new(0));
+        Self { core, config, shutdown, permits, started_ms, last_ms, failure: Mutex::default() }
     }
 
     /// Seconds between two scheduled backups; 0 without a schedule.
@@ -48,6 +51,19 @@ impl Backups {
     /// Why the last attempt at a scheduled backup failed; empty if it did not.
     pub(crate) fn failure(&self) -> String {
         self.failure.lock().clone()
+    }
+
+    /// The cause for the alarm `BACKUP_FAILS`; empty if there is none. A backup that hangs reports
+    /// no failure, so the age of the last good one counts too.
+    pub(crate) fn trouble(&self) -> String {
+        let failure = self.failure();
+        // A node that has not joined a region has nothing to back up.
+        if !failure.is_empty() || self.core.is_pristine() {
+            return failure;
+        }
+
+        let since_ms = Some(self.last_ms()).filter(|last_ms| *last_ms != 0).unwrap_or(self.started_ms);
+        self.config.overdue(now_ms().saturating_sub(since_ms)).unwrap_or_default()
     }
 
     /// Returns the permit for one backup. Fails while another backup runs.

@@ -55,7 +55,7 @@ impl Operations {
             clock_ms: self.core.clock().system_ms(),
             out_of_reach: reach.missing.keys().copied().collect(),
             certificate_failure: condition.certificate_failure.unwrap_or_default(),
-            backup_failure: self.backups.failure(),
+            backup_failure: self.backups.trouble(),
             changes_refused: self.core.refused().cause().unwrap_or_default(),
             outdated_seeds: self.gateways.outdated_contacts(),
             speed: Some(condition.speed),

@@ -1,6 +1,8 @@
 //! Backups that are streamed to an operator or taken on a schedule.
 
+use std::fs::File;
 use std::path::Path;
+use std::process::Command;
 
 use pi_node::config::Config;
 use pi_node::parsers::backup::{self as file, Confirmation, Metadata};
@@ -175,6 +177,30 @@ async fn a_node_without_a_majority_backs_up_its_last_change_once_and_shows_its_a
     assert_eq!(survivor.status().await.last_backup_ms, last.data_ms);
     assert_eq!(backups(dir, |_| true), [last]);
     stop_all(vec![survivor, other]).await;
+}
+
+#[tokio::test]
+async fn a_backup_that_hangs_is_reported_after_two_intervals() {
+    let share = tempfile::tempdir().unwrap();
+    let node = Harness::start_configured(|config| schedule(config, share.path(), 1_000)).await;
+    await_backups(share.path(), 1, |_| true).await;
+    let node = node.restart_after(|_, _| replace_by_pipes(share.path())).await;
+
+    let cause = || async { node.status().await.backup_failure };
+    wait_for("report the hang", cause, |cause| cause.contains("hangs")).await;
+
+    // Opening the other end releases the node's thread.
+    let pipes = files(share.path());
+    let _writers = Vec::from_iter(pipes.iter().map(|it| File::options().read(true).write(true).open(it)));
+    pipes.iter().for_each(|pipe| std::fs::remove_file(pipe).unwrap());
+}
+
+/// A read of such a file blocks, as on a dead share.
+fn replace_by_pipes(dir: &Path) {
+    for path in files(dir) {
+        std::fs::remove_file(&path).unwrap();
+        assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
+    }
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use anyhow::Context as _;
 use pi_raft::Threads;
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::time::now_ms;
+use pi_types::duration::span;
 use serde::{Deserialize, Serialize};
 
 use super::Backups;
@@ -55,6 +56,19 @@ impl Config {
         if self.keep == 0 {
             problems.push(Problem::found("backup.keep", self.keep, "1 or more"));
         }
+    }
+
+    /// Describes a schedule that has had no success for `age_ms`, if that is two intervals or more.
+    pub(super) fn overdue(&self, age_ms: i64) -> Option<String> {
+        let dir = self.dir.as_ref()?.display();
+        (u64::try_from(age_ms / 1_000).ok()? >= 2 * self.every_s).then(|| {
+            format!(
+                "it has had no good one for {}, although `backup.every_s` is {}. Either {dir} hangs, or no \
+                 majority confirms the node's data",
+                span(age_ms),
+                self.every_s
+            )
+        })
     }
 
     /// Whether an interval has passed since `time_ms`.
@@ -187,4 +201,17 @@ fn write(backups: &Backups, path: &Path, time_ms: i64, confirmation: Confirmatio
     let mut file = BufWriter::new(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?);
     backups.write(time_ms, confirmation, &mut file)?;
     Ok(file.into_inner()?.sync_all()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_schedule_is_overdue_and_only_after_two_intervals() {
+        let hourly = Config { dir: Some("/backups".into()), every_s: 3_600, keep: 1 };
+        let overdue = [-1, 7_199_999, 7_200_000].map(|age_ms| hourly.overdue(age_ms).is_some());
+        assert_eq!(overdue, [false, false, true]);
+        assert_eq!(Config::default().overdue(i64::MAX), None);
+    }
 }

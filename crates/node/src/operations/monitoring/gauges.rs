@@ -212,7 +212,7 @@ fn alarms(now: &mut Registry, status: &StatusResponse, monitoring: &Monitoring) 
     let help = "1 if the node is a member of a region";
     now.register("member", help, gauge(monitoring.membership() == CheckResult::Passed));
     let help = "1 if the node's last scheduled backup failed";
-    now.register("backup_failing", help, gauge(!status.backup_failure.is_empty()));
+    now.register("backup_failing", help, gauge(!node.backups.failure().is_empty()));
     let help = "1 if the node cannot load its certificate files and would fail to restart";
     now.register("certificate_files_failing", help, gauge(!status.certificate_failure.is_empty()));
     let help = "Interval between scheduled backups; 0 if none are scheduled";
