@@ -26,17 +26,13 @@ impl Watched {
 
 /// The certificates of a chain that clients need: the leaf, and the issuers that expire before it.
 ///
-/// A server does not know its clients' roots. So above the leaf's issuer, a certificate that has
-/// already expired is taken for a cross-signed root that clients do not need.
-pub(super) fn needed(path: &Path, chain: &[CertificateDer<'_>], now_ms: i64) -> Vec<Watched> {
+/// A server does not know its clients' roots, so a cross-signed root counts too.
+pub(super) fn needed(path: &Path, chain: &[CertificateDer<'_>]) -> Vec<Watched> {
     let mut unused = Vec::from_iter(chain);
     let (mut needed, mut next) = (Vec::new(), chain.first());
     while let Some(certificate) = next {
         let Some(watched) = Watched::of(path, certificate) else { break };
         let (subject, issuer) = (cas::subject(certificate), cas::issuer(certificate));
-        if watched.expiry.end_ms < now_ms && (needed.len() > 1 || subject == issuer) {
-            break;
-        }
         needed.push(watched);
 
         // Of an issuer's old and renewed certificates, clients can use the one that lasts longest.

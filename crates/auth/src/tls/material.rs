@@ -326,7 +326,7 @@ impl Local {
         let signing_cas = chain.iter().filter_map(cas::issuer).collect();
         // The CAs have just accepted the chain, so its expired certificates are not needed.
         let now_ms = time::now_ms();
-        let mut watched = chain::needed(path, &chain, now_ms);
+        let mut watched = chain::needed(path, &chain);
         watched.retain(|it| trust.is_none() || now_ms <= it.expiry.end_ms);
         let key = Arc::new(with_key(&chain));
         Ok(Self { key, identity, watched, signing_cas, skipped })
