@@ -17,12 +17,15 @@ use pi_node::node;
 use pi_runtime::config::Source;
 use pi_runtime::{config, console, errln, process, reload, server};
 
-use self::backup::{Recover, Restore};
+use self::backup::{OutOfDate, Recover, Restore};
 use self::cert::Cert;
 use self::describe::Describe;
 use self::pod::Pod;
 use self::seal::Seal;
 use self::setup::{Generate, Install, Rotate};
+
+/// As for `pi`, this code means that a later run can finish the job.
+const EXIT_OUT_OF_DATE: u8 = 3;
 
 /// A node of a Pi Secrets region.
 #[derive(Debug, Parser)]
@@ -87,12 +90,15 @@ pub fn main() -> ExitCode {
     let command = Cli::parse().command;
     let reads_backup = matches!(&command, Command::Restore(restore) if restore.reads_stdin());
 
+    let outcome = run(command);
+    let is_out_of_date = outcome.as_ref().is_err_and(anyhow::Error::is::<OutOfDate>);
+
     // Print a refusal first, because the input may never end.
-    let code = server::exit_code("pi-region", run(command));
+    let code = server::exit_code("pi-region", outcome);
     if reads_backup {
         backup::discard_stdin();
     }
-    code
+    if is_out_of_date { EXIT_OUT_OF_DATE.into() } else { code }
 }
 
 fn run(command: Command) -> anyhow::Result<()> {

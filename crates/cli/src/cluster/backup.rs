@@ -20,6 +20,9 @@ use crate::session::Region;
 const BACKUP_MAGIC: &[u8] = b"pibackup";
 /// A backup's header lies within this many bytes from its start.
 const BACKUP_START_BYTES: usize = 64 * 1024;
+/// The Helm chart's CronJob sets this variable, because it uploads only after this command has
+/// succeeded. Its own check of the file then fails the run.
+const VERIFIED_LATER: &str = "CHART_VERIFIES_BACKUP";
 
 /// A complete backup in a temporary file.
 pub(super) struct Download {
@@ -97,20 +100,23 @@ pub(super) async fn run(region: Region<'_>, output: &Path) -> Result {
 
     partial.persist().map_err(|cause| failed(shown, cause))?;
     cx.changes.record();
-    if let Some(header) = new.filter(|header| header.confirmed == Some(false)) {
-        cx.warn(&format!(
-            "the backup may be out of date: no majority of region {region} confirmed the data of node {}. To \
-             see the time of its last change: `pi-region backup verify {}`",
-            header.node_id,
-            shell_word(shown)
-        ));
-    }
     cx.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)));
-    cx.note(&format!(
-        "note: after copying the backup to its destination, verify it there: `pi-region backup verify \
-         {}`",
-        shell_word(shown)
-    ));
+
+    let verify = format!("`pi-region backup verify {}`", shell_word(shown));
+    let Some(unconfirmed) = new.filter(|header| header.confirmed == Some(false)) else {
+        cx.note(&format!("note: after copying the backup to its destination, verify it there: {verify}"));
+        return Ok(());
+    };
+
+    let doubt = format!(
+        "the backup may be out of date: no majority of region {region} confirmed the data of node {}. The file \
+         was kept. To see the time of its last change: {verify}. Take another backup when the region has a leader",
+        unconfirmed.node_id
+    );
+    if cx.var(VERIFIED_LATER).is_none() {
+        return Err(Failure::local(doubt));
+    }
+    cx.warn(&doubt);
     Ok(())
 }
 

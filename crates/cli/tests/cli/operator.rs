@@ -202,7 +202,7 @@ fn a_backup_is_written_where_a_symbolic_link_points_if_that_place_exists() {
 }
 
 #[test]
-fn an_outdated_backup_gets_a_warning_and_replaces_no_later_one() {
+fn an_outdated_backup_is_kept_with_exit_code_3_and_replaces_no_later_one() {
     let home = home_of(&Fake::start(&["us-central1", "alone"], &[]));
     let current = home.pi(&["cluster", "backup", "-r", "us-central1", "--output", "current"]);
     assert!(current.code == Exit::Success && !current.err.contains("Warning"), "{current:?}");
@@ -210,10 +210,13 @@ fn an_outdated_backup_gets_a_warning_and_replaces_no_later_one() {
     let later = start_of(&BackupHeader { revision: 7, ..header("pi", "alone", "new") });
     let file = home.file("out", &later, 0o600);
     let ran = home.pi(&["cluster", "backup", "-r", "alone", "--output", "out"]);
-    ran.exits(Exit::Success).reports("the backup may be out of date");
+    ran.exits(Exit::Partial).reports("the backup may be out of date");
     assert!(ran.err.contains("up to revision 7. It was moved to out.revision-7\n"), "{ran:?}");
     assert_eq!(std::fs::read_to_string(file.with_extension("revision-7")).unwrap(), later);
     assert_eq!(std::fs::read_to_string(file).unwrap(), backup("pi", "alone", "new"));
+
+    let in_cron_job = home.var("CHART_VERIFIES_BACKUP", "true").run("cluster backup -r alone --output out");
+    in_cron_job.exits(Exit::Success).reports("Warning: the backup may be out of date");
 }
 
 #[test]

@@ -1,13 +1,15 @@
 //! The arguments of `pi-region backup`, `restore` and `recover`. `crate::backup` does the work.
 
-use std::fs;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use pi_node::config::Checked;
-use pi_runtime::{console, errln};
+use pi_node::parsers::backup::Confirmation::{Confirmed, Unconfirmed};
+use pi_node::parsers::backup::Metadata;
+use pi_runtime::{errln, outln};
 use pi_types::backup_name::EXTENSION;
 
 use crate::backup::contents::{Contents, Input};
@@ -22,6 +24,9 @@ pub(super) enum Command {
     ///
     /// With --key-file or --config, it also checks that the key opens the backup. This does not
     /// prove who wrote the backup.
+    ///
+    /// It exits with 3 for an undamaged backup that may lack changes, because no majority of its
+    /// region confirmed it. In a directory, a later confirmed backup of that region makes up for it.
     Verify {
         /// Also check that this key file opens the backup.
         #[arg(long, value_name = "FILE")]
@@ -43,37 +48,74 @@ impl Command {
         let configured = config.as_deref().map(Checked::load).transpose()?.map(|config| config.seal);
         let seal = configured.or_else(|| key_file.as_ref().map(pi_seal::Config::key_file));
 
-        let output = if path.is_dir() {
+        let verified = if path.is_dir() {
             verify_directory(path, seal.as_ref())?
         } else {
-            verify_file(path, seal.as_ref())?
+            vec![verify_file(path, seal.as_ref())?]
         };
         if seal.is_none() {
             errln!(
                 "note: to also check that your key opens the backup, add --key-file FILE or --config FILE"
             );
         }
-        Ok(output)
+        check_up_to_date(&verified)?;
+        Ok(String::new())
     }
 }
 
-/// Verifies one backup, with the key of `seal` if there is one. Returns the result's lines.
-fn verify_file(path: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Result<String> {
+/// The error for an undamaged backup that may lack changes. It has an exit code of its own.
+#[derive(Debug)]
+pub(super) struct OutOfDate {
+    region: String,
+}
+
+impl fmt::Display for OutOfDate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the latest backup of region {0} is undamaged and can be restored, but may lack changes. If the \
+             region has a leader, take another one: `pi cluster backup -r {0} --output FILE`",
+            self.region
+        )
+    }
+}
+
+impl std::error::Error for OutOfDate {}
+
+/// Fails for an unconfirmed backup, unless its region also has a later confirmed one.
+fn check_up_to_date(verified: &[Metadata]) -> Result<(), OutOfDate> {
+    let with = |confirmation| verified.iter().filter(move |it| it.confirmation == confirmation);
+    let replaces = |later: &Metadata, doubted: &Metadata| {
+        let (ours, theirs) = (&later.manifest, &doubted.manifest);
+        ours.cluster == theirs.cluster && ours.region == theirs.region && later.time_ms >= doubted.time_ms
+    };
+
+    let is_last = |doubted: &&Metadata| !with(Confirmed).any(|later| replaces(later, doubted));
+    with(Unconfirmed).find(is_last).map_or(Ok(()), |it| Err(OutOfDate { region: it.manifest.region.clone() }))
+}
+
+/// Verifies one backup, with the key of `seal` if there is one, and prints the result.
+fn verify_file(path: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Result<Metadata> {
     let contents = Contents::read(path)?;
     contents.warning().lines().for_each(|line| errln!("{line}"));
 
     let path = path.display();
-    let good = format!("{path}: good: {}\n", contents.about);
-    let age = format!("{path}: has every change up to {}\n", contents.data_time());
+    if let Some(seal) = seal {
+        key::check(seal, &contents.inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
+    }
 
-    let Some(seal) = seal else { return Ok(format!("{good}{age}")) };
-    key::check(seal, &contents.inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
-    Ok(format!("{good}{age}{path}: the key opens the backup\n"))
+    let state = if contents.about.confirmation == Unconfirmed { "undamaged" } else { "good" };
+    outln!("{path}: {state}: {}", contents.about);
+    outln!("{path}: has every change up to {}", contents.data_time());
+    if seal.is_some() {
+        outln!("{path}: the key opens the backup");
+    }
+    Ok(contents.about)
 }
 
-/// Verifies the backups in `dir`, prints each result, and returns a summary. It continues after a
+/// Verifies the backups in `dir`, and prints each result and a summary. It continues after a
 /// failure, because the operator may be looking for a backup that is still good.
-fn verify_directory(dir: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Result<String> {
+fn verify_directory(dir: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Result<Vec<Metadata>> {
     let shown = dir.display();
     let mut paths: Vec<PathBuf> = fs::read_dir(dir)
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
@@ -89,18 +131,13 @@ fn verify_directory(dir: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Resul
          pass the file"
     );
 
-    let mut failures = 0;
-    for path in &paths {
-        match verify_file(path, seal) {
-            Ok(lines) => console::print(lines),
-            Err(error) => {
-                errln!("{error:#}");
-                failures += 1;
-            }
-        }
-    }
+    let verify = |path: &PathBuf| verify_file(path, seal).inspect_err(|error| errln!("{error:#}")).ok();
+    let verified = Vec::from_iter(paths.iter().filter_map(verify));
+
+    let failures = paths.len() - verified.len();
     ensure!(failures == 0, "{failures} of {} backup(s) in {shown} failed the check", paths.len());
-    Ok(format!("{shown}: {} backup(s) verified\n", paths.len()))
+    outln!("{shown}: {} backup(s) verified", paths.len());
+    Ok(verified)
 }
 
 /// `pi-region restore`.

@@ -1,6 +1,7 @@
 {{- /*
-Each run takes a backup, checks it, and passes it to the operator's container. The three steps are
-containers of one pod, which run one after the other.
+Each run takes a backup. It then checks the file while the operator's container uploads it. So a
+backup that no majority has confirmed is stored, because it may be the last one. But its check
+fails, and the Job tries again.
 
 Stored data: with `--reuse-values`, a release that began with the chart of 0.11.1 lacks `backup` or
 any key below it. So this file repeats the defaults of values.yaml.
@@ -58,15 +59,12 @@ spec:
           initContainers:
             - name: take
               command: [pi, cluster, backup, --config, /etc/pi/config, --output, /backup]
+              # An older image ignores an unknown variable, but would refuse an unknown option.
+              env: [{name: CHART_VERIFIES_BACKUP, value: "true"}]
               {{- include "pi.container" (list . (dict "resources" $resources)) | nindent 14 }}
               volumeMounts:
                 - {name: pi-credential, mountPath: /etc/pi, readOnly: true}
                 - {name: pi-backup, mountPath: /backup}
-            - name: verify
-              command: [pi-region, backup, verify, /backup]
-              {{- include "pi.container" (list . (dict "resources" $resources)) | nindent 14 }}
-              volumeMounts:
-                - {name: pi-backup, mountPath: /backup, readOnly: true}
           containers:
             - name: upload
               {{- if $upload.command }}
@@ -96,6 +94,11 @@ spec:
                 {{- with $upload.volumeMounts }}
                 {{- toYaml . | nindent 16 }}
                 {{- end }}
+            - name: verify
+              command: [pi-region, backup, verify, /backup]
+              {{- include "pi.container" (list . (dict "resources" $resources)) | nindent 14 }}
+              volumeMounts:
+                - {name: pi-backup, mountPath: /backup, readOnly: true}
           volumes:
             - name: pi-credential
               secret: {secretName: pi-rollout, defaultMode: 0440}
