@@ -261,7 +261,8 @@ pub(crate) enum ClusterCommand {
     /// Back up a region to a file
     ///
     /// The region keeps accepting writes, and payloads stay encrypted in the file. To restore
-    /// the backup, run `pi cluster restore`.
+    /// the backup, run `pi cluster restore`. If no majority of the region confirms that the backup
+    /// has every change, the command keeps the file, and exits with 3.
     Backup {
         /// File to write. An earlier backup is replaced once the new one is complete. Any other
         /// file is refused. In a directory, the new file is named REGION-TIME-GROUP.pibackup
@@ -393,7 +394,7 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
 async fn deploy(args: &DeployArgs, cx: &Context) -> Result {
     let file = &args.load(cx)?;
     if file.cluster.is_in_kubernetes() {
-        kubernetes::deploy::run(file, args, cx).await
+        kubernetes::deploy::run(file, args, cx).await.map_err(kubernetes::explain_policy)
     } else {
         machines::deploy::run(file, args, cx).await
     }
@@ -402,7 +403,7 @@ async fn deploy(args: &DeployArgs, cx: &Context) -> Result {
 async fn restore(args: &RestoreArgs, cx: &Context) -> Result {
     let file = &args.load(cx)?;
     if file.cluster.is_in_kubernetes() {
-        kubernetes::restore::run(file, args, cx).await
+        kubernetes::restore::run(file, args, cx).await.map_err(kubernetes::explain_policy)
     } else {
         machines::restore::run(file, args, cx).await
     }

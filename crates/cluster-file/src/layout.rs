@@ -17,6 +17,8 @@ pub const HOSTS: &str = "hosts";
 pub const KEYS: &str = "keys";
 /// The name of the operator credential of the Helm chart's Jobs, and of its Kubernetes Secret.
 pub const ROLLOUT: &str = "pi-rollout";
+/// The operator's file with the cluster's CAs, and the CA of the gateways' public certificate.
+pub const TRUSTED: &str = "trusted.crt";
 
 /// Maximum length of the name in a gateway's certificate identity.
 const GATEWAY_NAME_BYTES_MAX: usize = 128;

@@ -19,6 +19,7 @@ pub mod generated;
 mod host;
 mod kubernetes;
 pub mod layout;
+pub mod names;
 pub mod phrases;
 pub mod plan;
 mod ports;

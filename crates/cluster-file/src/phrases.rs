@@ -20,6 +20,13 @@ pub const ADDS_RETIRED_KEY: &str = "the file adds the retired seal key";
 pub const NOT_STARTED: &str = "is disabled, so it was not started";
 /// From `restore`: the key file or the KMS is unavailable.
 pub const KEY_NOT_CHECKED: &str = "cannot check whether the key opens the backup";
+/// From `restore`: follows the number of payloads that do not open.
+pub const DAMAGED: &str = "payload(s) are damaged";
+/// From `install`: the node still has a seal key that its file lacks, for one of two reasons.
+pub const KEEPS_SEAL_KEY: [&str; 2] =
+    ["the node stops encrypting with the retired seal key", "the node keeps the seal key"];
+/// From `install --dry-run`: the node gets another directory for its backups, or none.
+pub const CHANGES_BACKUP_DIR: &str = "would change `backup.dir` from";
 
 #[cfg(test)]
 mod tests {
@@ -36,5 +43,9 @@ mod tests {
         assert_eq!(ADDS_RETIRED_KEY, "the file adds the retired seal key");
         assert_eq!(NOT_STARTED, "is disabled, so it was not started");
         assert_eq!(KEY_NOT_CHECKED, "cannot check whether the key opens the backup");
+        assert_eq!(DAMAGED, "payload(s) are damaged");
+        assert_eq!(KEEPS_SEAL_KEY[0], "the node stops encrypting with the retired seal key");
+        assert_eq!(KEEPS_SEAL_KEY[1], "the node keeps the seal key");
+        assert_eq!(CHANGES_BACKUP_DIR, "would change `backup.dir` from");
     }
 }

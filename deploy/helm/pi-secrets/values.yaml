@@ -12,14 +12,16 @@ generated: {}
 
 # Ids of nodes whose new pods start no server, for `pi-region restore` and `pi-region recover`.
 # `pi cluster restore` and `pi cluster deploy --hold` set it. While a node is held, no Job changes the
-# region, no scheduled backup starts, and no ready node is evicted. Unless a node that stays still
-# serves, the nodes in the cluster file's `removed` stop, even if they are all members.
+# region, no scheduled backup starts, and no ready node is evicted. The nodes in the cluster file's
+# `removed` stop, even if they are all members. The hook refuses this value while a node in `nodes`
+# serves.
 hold: []
 
 # Creates a cluster-wide ValidatingAdmissionPolicy, which refuses a secrets.yaml that would bring a
-# replaced CA back. Recommended after a leak. It needs Kubernetes 1.30. The policy and its binding
-# stay until you delete them, like the Secrets: see "Uninstall" in the guide.
-protectCa: false
+# replaced CA back. It needs Kubernetes 1.30. There it is on by default once a CA was retired. Set
+# it to false if you may not create cluster-wide objects. The policy and its binding stay until you
+# delete them, like the Secrets: see "Uninstall" in the guide.
+# protectCa: true
 
 # For a parent chart's `condition`. This chart does not read it.
 enabled: true
@@ -121,10 +123,12 @@ rollout:
   podAnnotations: {}
   podLabels: {}
 
-# The CronJob pi-backup, which stores backups outside the cluster. Recommended. The guide:
+# The CronJob pi-backup, which stores backups outside the cluster. The guide:
 # docs/operating/kubernetes-backups.md.
 backup:
-  enabled: false
+  # Required, unless the cluster file gives the nodes a `backup.dir`. It has no default, because a
+  # region without backups is lost with its namespace.
+  # enabled: true
   # If you change it, also change `prometheusRules.backupJobMaxAgeHours`.
   schedule: "0 */6 * * *"
   # A run that takes longer, with its retries, is stopped and fails.

@@ -18,7 +18,7 @@
 //! | `form`, `routes`, `credentials` | form regions, check the gateways, create first credentials |
 //! | `apply`, `region` | change a region's members until they match the file |
 //! | `certificates` | read the certificates in the directory, and judge a public one |
-//! | `issuers` | refuse to remove an issuer that is in use |
+//! | `issuers`, `losses` | refuse to remove an issuer, a name, a region or backups in use |
 //! | `versions` | refuse to upgrade servers that are older than the previous release |
 //! | `order` | choose the next node to restart, for machines and pods |
 //! | `record`, `same_cluster` | remember a formed region, and recognise another cluster's |
@@ -28,6 +28,7 @@ pub(super) mod certificates;
 mod credentials;
 pub(super) mod form;
 pub(super) mod issuers;
+pub(super) mod losses;
 pub(super) mod order;
 pub(super) mod record;
 pub(super) mod region;

@@ -9,7 +9,8 @@
 //! | `deploy`, `restore` | the commands of those names |
 //! | `place` | choose a region's Kubernetes cluster, and log in |
 //! | `release` | one region's release: what its namespace has, and who applies the chart |
-//! | `checks`, `keys` | what the commands refuse before they change anything |
+//! | `checks`, `keys`, `losses` | what the commands refuse before they change anything |
+//! | `backups` | whether a region has scheduled backups |
 //! | `plan` | what `deploy` will change in one region |
 //! | `upgrade`, `hold`, `progress` | wait for Helm, for held pods, and for the rollout |
 //! | `interrupt` | end cleanly at a signal |
@@ -20,6 +21,7 @@
 //! - They never run Git, delete no volume and no key, and never form a region.
 //! - No key reaches a command line, Helm or the output.
 
+mod backups;
 mod chart;
 mod checks;
 pub(crate) mod deploy;
@@ -28,6 +30,7 @@ mod hold;
 mod interrupt;
 mod keys;
 mod kubectl;
+mod losses;
 mod objects;
 mod place;
 mod plan;
@@ -36,5 +39,19 @@ mod release;
 pub(crate) mod restore;
 mod upgrade;
 
+use crate::failure::Failure;
+
 /// The directory of the guides that messages name.
 const GUIDES: &str = "/usr/share/doc/pi-secrets/operating";
+
+/// Adds the way out to a missing permission for the chart's only cluster-wide objects.
+pub(super) fn explain_policy(failure: Failure) -> Failure {
+    let text = failure.to_string();
+    if !text.contains("validatingadmissionpolic") || !text.contains("forbidden") {
+        return failure;
+    }
+    Failure::local(format!(
+        "{text}\nThe chart creates that cluster-wide policy to keep a retired CA from coming back. If you may not, \
+         add `protectCa: false` to your values, and repeat the command ({GUIDES}/kubernetes-keys.md#replace-the-ca)"
+    ))
+}

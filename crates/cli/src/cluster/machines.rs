@@ -9,6 +9,7 @@
 //! | `deploy`, `restart`, `restore` | the commands of those names |
 //! | `installer`, `accepted` | install the files, and check that the servers have loaded them |
 //! | `gateways` | change gateways one at a time, and check each as a client would |
+//! | `losses` | find what an old clone would take from the cluster |
 //! | `ssh`, `dial`, `pi_region` | run a command, reach a port, and read what `pi-region` prints |
 
 mod accepted;
@@ -16,6 +17,7 @@ pub(crate) mod deploy;
 mod dial;
 mod gateways;
 mod installer;
+mod losses;
 mod pi_region;
 pub(crate) mod restart;
 pub(crate) mod restore;

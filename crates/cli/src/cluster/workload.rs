@@ -66,6 +66,11 @@ pub(super) fn pod_spec(workload: &Value) -> &Value {
     &workload["spec"]["template"]["spec"]
 }
 
+/// The configuration that a StatefulSet or a Deployment gives to its server.
+pub(super) fn config_of(workload: &Value) -> Option<toml::Table> {
+    annotation(&workload["spec"]["template"], CONFIG_ANNOTATION)?.parse().ok()
+}
+
 /// The image of Pi's own container in a pod's `spec`.
 pub(super) fn image(spec: &Value) -> Option<&str> {
     let is_own = |container: &&Value| ["node", "held", "gateway"].contains(&text(&container["name"]));

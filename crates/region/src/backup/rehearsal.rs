@@ -60,7 +60,8 @@ pub(crate) fn try_writing(dir: &Path, bytes: usize) -> Result<()> {
         .with_context(|| format!("user {} cannot write to {}", User::current(), existing.display()))
 }
 
-fn open_payloads(config: &Checked, keyring: &Keyring) -> Result<Opened> {
+/// Decrypts every payload in the data directory of `config`.
+pub(super) fn open_payloads(config: &Checked, keyring: &Keyring) -> Result<Opened> {
     let state = RocksStore::read_only(&config.plain.data_dir, &config.expected_marker())?;
     let mut unreadable = 0;
 

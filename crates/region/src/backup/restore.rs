@@ -13,6 +13,8 @@ use std::io::{BufReader, Seek as _};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use pi_cluster_file::phrases::DAMAGED;
+use pi_cluster_file::restore::Opened;
 use pi_node::config::{Checked, Identity};
 use pi_node::parsers::amendments;
 use pi_node::parsers::backup::Backup;
@@ -21,13 +23,14 @@ use pi_raft::types::Membership;
 use pi_raft::{GroupId, Member, NodeId, StoreId, rebootstrap};
 use pi_runtime::time::now_ms;
 use pi_runtime::{errln, files};
+use pi_seal::Keyring;
 use pi_storage::marker::Marker;
 use pi_storage::rocks::RocksStore;
 use pi_types::phrases::{NO_CHANGE, NO_CHANGE_CLAUSE};
 use uuid::Uuid;
 
 use super::contents::{Contents, Input, Revocations};
-use super::key;
+use super::{key, rehearsal};
 use crate::setup::install::MARKER_FILE;
 
 /// The file in a restored data directory with the backup's [`Contents::id`].
@@ -92,9 +95,12 @@ pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyh
         );
     }
     super::check_new_group(config, own.into_iter())?;
-    check_key(config, &contents, options)?;
+    let keyring = check_key(config, &contents, options)?;
 
     write(config, input, &contents, members.clone())?;
+    if let Some(keyring) = keyring {
+        warn_of_damage(config, &keyring);
+    }
 
     let others: Vec<_> = members.keys().filter(|id| **id != config.identity.node_id).collect();
     let next = match &others[..] {
@@ -151,9 +157,9 @@ pub(crate) fn check_not_joined(config: &Checked) -> anyhow::Result<()> {
 
 /// Refuses a wrong key. Only warns if the key is unavailable: after a disaster, the key file or the
 /// KMS may return later than the disks.
-fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow::Result<()> {
+fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow::Result<Option<Keyring>> {
     match key::check(&config.seal, &contents.inventory.seeds) {
-        Ok(_) => {}
+        Ok(keyring) => return Ok(Some(keyring)),
         Err(error @ key::Error::Wrong { .. }) if !options.accept_wrong_key => bail!(
             "{error}. {NO_CHANGE}. Set [seal] to the key that the region had at the time of the \
              backup. With a cluster file, add the retired key \
@@ -169,7 +175,16 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
              `pi-region backup verify --config FILE BACKUP`"
         ),
     }
-    Ok(())
+    Ok(None)
+}
+
+/// Opens every restored payload. The data is already in place, so nothing here fails the restore.
+fn warn_of_damage(config: &Checked, keyring: &Keyring) {
+    match rehearsal::open_payloads(config, keyring) {
+        Ok(Opened { unreadable: 0, .. }) => {}
+        Ok(Opened { unreadable, .. }) => errln!("Warning: {unreadable} {DAMAGED}, and do not open"),
+        Err(error) => errln!("Warning: cannot check whether all payloads open: {error:#}"),
+    }
 }
 
 /// A new Raft group id. As a UUIDv7 it sorts after the earlier ones.

@@ -26,7 +26,8 @@ pub(super) enum Command {
     /// prove who wrote the backup.
     ///
     /// It exits with 3 for an undamaged backup that may lack changes, because no majority of its
-    /// region confirmed it. In a directory, a later confirmed backup of that region makes up for it.
+    /// region confirmed it. In a directory, a later confirmed backup of that region makes up for
+    /// it.
     Verify {
         /// Also check that this key file opens the backup.
         #[arg(long, value_name = "FILE")]

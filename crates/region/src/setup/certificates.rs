@@ -234,13 +234,7 @@ pub(super) fn is_host(name: &str) -> bool {
 
 /// Lists the hosts for which `old` is valid and `new` is not. `None` if there are none.
 pub(super) fn lost_names(old: &Description, new: &Description) -> Option<String> {
-    let has = |name: &str| new.names.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let has_wildcard =
-        |name: &str| name.split_once('.').is_some_and(|(_, domain)| has(&format!("*.{domain}")));
-
-    let hosts = old.names.iter().map(String::as_str).filter(|name| is_host(name));
-    let lost: Vec<_> = hosts.filter(|name| !has(name) && !has_wildcard(name)).collect();
-    (!lost.is_empty()).then(|| lost.join(", "))
+    pi_cluster_file::names::lost(old.names.iter().filter(|name| is_host(name)), &new.names)
 }
 
 /// The day of a time, in UTC.

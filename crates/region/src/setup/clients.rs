@@ -2,14 +2,16 @@
 //!
 //! Operators add to `config` and `prometheus.yml`, so a later run keeps their changes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use pi_auth::pem;
+use pi_auth::pki::Description;
 use pi_client::config::Config;
 use pi_client::{ConfigFile, KeyFile};
-use pi_cluster_file::layout::CONFIG;
+use pi_cluster_file::layout::{CONFIG, TRUSTED};
 use pi_cluster_file::{Cluster, Gateway, Node};
 use serde_json::json;
 
@@ -23,6 +25,7 @@ const CONTEXT: &str = "operator";
 /// Creates the configuration of `pi`, or updates the gateways and the CA in an existing one.
 pub(super) fn write_pi_config(
     output: &mut Output,
+    cluster_file: &Path,
     cluster: &Cluster,
     keys: &Keys,
     trusted: &str,
@@ -44,10 +47,21 @@ pub(super) fn write_pi_config(
     let before = entry.clone();
     entry.server = cluster.gateways.iter().map(Gateway::address).collect::<Vec<_>>().join(",");
     entry.certificate_authority_data = Some(BASE64.encode(trusted));
+    if existing.is_none() {
+        entry.certificate_authority = committed_cas(cluster_file, trusted);
+    }
     if existing.is_none() || *entry != before {
         output.write(CONFIG, &config.to_yaml()?, Content::Key)?;
     }
     Ok(())
+}
+
+/// The operator's [`TRUSTED`], with which `deploy` can check a public certificate. An outdated file
+/// lacks the CA that signs, which is the first of `trusted`, and would lock `pi` out.
+fn committed_cas(cluster_file: &Path, trusted: &str) -> Option<PathBuf> {
+    let path = std::path::absolute(cluster_file.with_file_name(TRUSTED)).ok()?;
+    let signing = Description::first(trusted)?;
+    Description::all(&pem::read(&path).ok()?).any(|ca| ca == signing).then_some(path)
 }
 
 fn operator_config(cluster: &Cluster, credential: &Path) -> Result<Config> {

@@ -39,6 +39,8 @@ use super::{clients, disk, import, kubernetes, operator, restore, servers, shipp
 /// covers a backup that is unfinished or was set aside, such as `NAME.pibackup.revision-7`.
 const IGNORED: [&str; 6] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml", "*.pibackup*"];
 const HELM_GUIDE: &str = "/usr/share/doc/pi-secrets/reference/helm.md";
+const KEYS_FROM_SECRETS: &str =
+    "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md#get-the-keys-from-the-secrets";
 
 /// The options of the command line.
 #[derive(Default)]
@@ -166,6 +168,7 @@ impl<'a> Directory<'a> {
         let sealed_by_file = check_settings(file, &cluster, &edit.contacts())?;
         if !options.is_repair {
             public::check_no_exposed_key(file, &cluster)?;
+            check_settings_have_effect(file, &cluster)?;
         }
         let formatted: Vec<_> =
             options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
@@ -227,7 +230,7 @@ impl<'a> Directory<'a> {
             write_hosts(&mut output, bundles)?;
             clients::write_prometheus(&mut output, cluster, &certificates.trusted, scraper.as_ref())?;
         }
-        clients::write_pi_config(&mut output, cluster, keys, &certificates.trusted)?;
+        clients::write_pi_config(&mut output, file, cluster, keys, &certificates.trusted)?;
         for warning in certificates.warnings().into_iter().chain(public::warnings(file, cluster)) {
             options.warnings.add(warning);
         }
@@ -250,7 +253,7 @@ impl<'a> Directory<'a> {
         // cluster.
         let config = file.with_file_name(CONFIG);
         if !config.exists() {
-            clients::write_pi_config(output, cluster, keys, trusted)?;
+            clients::write_pi_config(output, file, cluster, keys, trusted)?;
         }
         if config.exists() {
             // A backup records which operators are disabled, and no other region can know more.
@@ -309,6 +312,19 @@ fn check_settings(file: &Path, cluster: &Cluster, contacts: &servers::Contacts) 
     Ok(sealed_by_file)
 }
 
+/// Refuses the settings of which a node would only warn in its log.
+fn check_settings_have_effect(file: &Path, cluster: &Cluster) -> Result<()> {
+    for region in cluster.regions.values() {
+        for (id, node) in &region.nodes {
+            let origin = format!("{}, node {id} of {}", file.display(), region.name);
+            let config = servers::node(file, cluster, region, *id, node)?.config_below(Path::new("/"));
+            let mistakes = servers::load_node_config(&origin, &config)?.warnings();
+            ensure!(mistakes.is_empty(), "{origin}: {}. Correct the cluster file", mistakes.join(". Also, "));
+        }
+    }
+    Ok(())
+}
+
 fn has_seal_file(node: &Server) -> bool {
     setting(&node.config, "seal.path").is_some()
 }
@@ -321,7 +337,7 @@ fn check_keys(
     keys: &Keys,
     options: &Options<'_>,
 ) -> Result<()> {
-    let create = format!("`pi-region generate {} --new`", shell_path(file));
+    let create = "repeat the command with --new";
     let ca = keys.ca().certificate;
 
     // A fresh Git clone has `formed/` but no keys. New keys would not fit the existing region.
@@ -347,14 +363,18 @@ fn check_keys(
         );
         ensure!(
             options.creates_keys,
-            "{ca} does not exist. For a new cluster, run {create}. For an existing one, restore its directory \
+            "{ca} does not exist. For a new cluster, {create}. For an existing one, restore its directory \
              `keys`, or get the keys from its nodes with `--import DIR` ({EMERGENCIES})"
         );
     }
 
     for region in sealed_by_file.iter().filter(|region| !keys.seal(region).exists()) {
         let path = keys.seal(region);
-        let restore = format!("copy /etc/pi-region/seal.keys from one of its nodes to {}", path.display());
+        let restore = if cluster.is_in_kubernetes() {
+            format!("get {} from the region's Secrets ({KEYS_FROM_SECRETS})", path.display())
+        } else {
+            format!("copy /etc/pi-region/seal.keys from one of its nodes to {}", path.display())
+        };
         ensure!(
             !keys.has_nodes(region) && !cluster.regions[region].formed_record(file).exists(),
             "the seal key of region {region} is missing, and a new key could not decrypt its secrets. Restore \
@@ -363,7 +383,7 @@ fn check_keys(
         );
         ensure!(
             options.creates_keys,
-            "region {region} has no seal key. For a new region, run {create}. For an existing one, {restore}"
+            "region {region} has no seal key. For a new region, {create}. For an existing one, {restore}"
         );
     }
     Ok(())

@@ -1,12 +1,13 @@
 //! `pi-region install`: installs the keys and configurations in a machine's file from `generate`.
 //!
-//! All [`checks`], also those of [`certificates`], run before the first change. The configuration
-//! is written last, so that an interrupted run can be repeated. [`report`] names what changes.
-//! [`set_aside`] moves the data of a removed node out of a new node's way. [`rehearse`] tries a
-//! restore in a [`scratch`] directory.
+//! All [`checks`], also those of [`certificates`] and [`gateway`], run before the first change. The
+//! configuration is written last, so that an interrupted run can be repeated. [`report`] names what
+//! changes. [`set_aside`] moves the data of a removed node out of a new node's way. [`rehearse`]
+//! tries a restore in a [`scratch`] directory.
 
 mod certificates;
 mod checks;
+mod gateway;
 pub(crate) mod rehearse;
 mod report;
 mod scratch;
@@ -158,6 +159,7 @@ impl<'a> Plan<'a> {
             plan.keep_names_key();
         } else {
             plan.check_names()?;
+            plan.check_gateway_can_restart(machine)?;
         }
         if !options.takes_over {
             plan.check_not_hand_written()?;

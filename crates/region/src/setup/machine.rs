@@ -2,10 +2,11 @@
 
 use std::fs::{self, Permissions};
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_runtime::process::User;
@@ -16,20 +17,27 @@ use super::disk::{self, Content};
 
 /// The addition to the node's unit that makes further directories writable.
 const DROP_IN: &str = "/etc/systemd/system/pi-region.service.d/50-pi-region-install.conf";
+/// How long a connection to a server on this machine may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The place that servers are installed in.
 pub(crate) trait Machine {
     /// Gives a file or directory to the user that runs `program`. Follows no link.
     fn hand_over(&self, program: Program, path: &Path) -> io::Result<()>;
 
-    /// The command that runs the program at `path` as the node's user.
-    fn as_node(&self, path: &Path) -> Command {
+    /// The command that runs the file at `path` as the user that runs `program`.
+    fn as_user_of(&self, _: Program, path: &Path) -> Command {
         Command::new(path)
     }
 
     /// Whether a server can listen on this address. True if that is unknown.
     fn has_address(&self, _: IpAddr) -> bool {
         true
+    }
+
+    /// Whether the gateway runs. `listen` is the address in its installed configuration.
+    fn runs_gateway(&self, listen: SocketAddr) -> bool {
+        can_bind(listen.ip()) && TcpStream::connect_timeout(&listen, CONNECT_TIMEOUT).is_ok()
     }
 
     /// Lets the node write to these further directories from its next start. Returns whether that
@@ -140,14 +148,18 @@ impl Machine for Systemd {
         users.try_for_each(|(_, uid, gid)| lchown(path, Some(*uid), Some(*gid)))
     }
 
-    fn as_node(&self, path: &Path) -> Command {
+    fn as_user_of(&self, program: Program, path: &Path) -> Command {
         let mut command = Command::new("runuser");
-        command.args(["-u", Program::Node.name(), "--"]).arg(path);
+        command.args(["-u", program.name(), "--"]).arg(path);
         command
     }
 
     fn has_address(&self, ip: IpAddr) -> bool {
-        !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+        can_bind(ip)
+    }
+
+    fn runs_gateway(&self, _: SocketAddr) -> bool {
+        systemctl("is-active", Program::Gateway.name()).unwrap_or_default()
     }
 
     fn allow_writes(&self, dirs: &[PathBuf]) -> Result<bool> {
@@ -201,6 +213,12 @@ impl Machine for Systemd {
         let output = Command::new("systemctl").args(show).output().ok()?;
         Some(String::from_utf8(output.stdout).ok()?.trim().to_owned()).filter(|id| !id.is_empty())
     }
+}
+
+/// Whether a server can listen on this address here. True if that is unknown.
+pub(super) fn can_bind(ip: IpAddr) -> bool {
+    ip.is_unspecified()
+        || !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
 fn drop_in(dirs: &[PathBuf]) -> String {

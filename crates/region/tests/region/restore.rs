@@ -79,7 +79,9 @@ async fn verify_and_restore_show_the_age_of_the_data() {
         ] {
             let ran = machine.command(line).output().unwrap();
             let [out, err] = [ran.stdout, ran.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-            assert!(ran.status.success() && out.contains(&age), "{line}: {out}{err}");
+            let is_doubted = confirmation == Confirmation::Unconfirmed && line.contains("verify");
+            assert_eq!(ran.status.code(), Some(if is_doubted { 3 } else { 0 }), "{line}: {out}{err}");
+            assert!(out.contains(&age), "{line}: {out}{err}");
             let warns = out.contains(&warning) || err.contains(&warning);
             assert_eq!(warns, confirmation == Confirmation::Unconfirmed, "{line}: {out}{err}");
         }
@@ -94,6 +96,49 @@ async fn verify_and_restore_show_the_age_of_the_data() {
         .await
         .unwrap();
     node.stop();
+}
+
+#[tokio::test]
+async fn only_a_later_confirmed_backup_makes_up_for_an_unconfirmed_one() {
+    let machine = with_backup_of(&Machine::new()).await;
+    std::fs::create_dir(machine.path("all")).unwrap();
+
+    for (year, confirmation, code) in [
+        (2102, Confirmation::Unconfirmed, Exit::Partial),
+        (2101, Confirmation::Confirmed, Exit::Partial),
+        (2103, Confirmation::Unknown, Exit::Partial),
+        (2104, Confirmation::Confirmed, Exit::Success),
+    ] {
+        take_again(&machine, format!("{year}-01-01T00:00:00Z").parse().unwrap(), confirmation);
+        std::fs::copy(machine.path("backup"), machine.path(&format!("all/{year}.pibackup"))).unwrap();
+        machine.assert_run("backup verify all", code, "backup(s) verified");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_counts_the_payloads_that_do_not_open() {
+    let source = Machine::new();
+    let machine = with_backup_of(&source).await;
+    std::fs::copy(source.path("seal-keys"), machine.path("seal-keys")).unwrap();
+
+    // A payload is encrypted with its secret's name, so it does not open under another one.
+    let original = File::open(machine.path("backup")).unwrap();
+    let mut copies = pi_state::Ops::new();
+    let mut copy = |key: &[u8], value: &[u8]| {
+        if let Some(prefix) = key.strip_suffix(b"db") {
+            copies.insert([prefix, b"dc"].concat(), Some(value.to_vec()));
+        }
+        Ok(())
+    };
+    Backup::open(&original).unwrap().pairs(&mut copy).unwrap();
+    backup::amend(&original, &copies, String::new(), &mut File::create(machine.path("damaged")).unwrap())
+        .unwrap();
+
+    machine.assert_run(
+        "restore --config node.toml damaged",
+        Exit::Success,
+        "Warning: 1 payload(s) are damaged",
+    );
 }
 
 #[tokio::test]

@@ -55,6 +55,11 @@ in crates/cluster-file/src/stages.rs.
 ["retired>spare", "retired>active", "retired>replaced", ">replaced", "replaced>active", "restored>active", "active>new", "new>", ">active"]
 {{- end }}
 
+{{/* Not empty if a node takes backups: the section [backup] of its configuration has a `dir`. */}}
+{{- define "pi.hasBackupDir" -}}
+{{- range .Values.generated.nodes }}{{ if regexMatch `(?m)^\[backup\]\n(\w.*\n)*dir = ` . }}true{{ end }}{{ end }}
+{{- end }}
+
 {{/* Selects the region's nodes. The alerts expect `app` as the name of the job. */}}
 {{- define "pi.nodes" -}}
 app: pi-region
@@ -105,7 +110,7 @@ only with the pod, and a hook has it before Helm applies anything else.
 This renders the pod's annotations. It takes the values of the pod's kind, and the configuration.
 */}}
 {{- define "pi.annotations" -}}
-{{- toYaml (merge (dict "secrets.pi/config" (index . 1)) (index . 0).podAnnotations) }}
+{{- toYaml (merge (dict "secrets.pi/config" (index . 1)) ((index . 0).podAnnotations | default dict)) }}
 {{- end }}
 
 {{/* The source of a projected volume with that configuration. Takes the file's name. */}}
@@ -182,6 +187,7 @@ spec:
           env:
             - {name: PI_CONFIG, value: /etc/pi/config}
             - {name: CHART_JOB, value: {{ .name }}-{{ $hash }}}
+            - {name: CHART_CA_IDS, value: {{ join "," $values.generated.caIds | quote }}}
             - {name: CHART_FORMAT_UNTIL, value: {{ toJson $values.generated.formatUntil | quote }}}
             - {name: CHART_HOLD, value: {{ join "," $values.hold | quote }}}
             - {name: CHART_IMAGE, value: {{ $values.image | quote }}}

@@ -17,7 +17,7 @@ metadata:
 {{- range $.Values.hold }}{{ $isHeld = or $isHeld (eq (toString (int64 .)) $id) }}{{ end }}
 {{- $labels := set (include "pi.nodes" $ | fromYaml) "secrets.pi/node" $id }}
 {{- $mounts := list (dict "name" "files" "mountPath" "/etc/pi-region" "readOnly" true) (dict "name" "data" "mountPath" "/var/lib") }}
-{{- $mounts = concat $mounts $node.volumeMounts }}
+{{- $mounts = concat $mounts ($node.volumeMounts | default list) }}
 ---
 # A pod's own DNS name would stay cached with its old address after a restart.
 apiVersion: v1
@@ -45,9 +45,10 @@ metadata:
   labels:
     {{- include "pi.labels" $ | nindent 4 }}
     {{- toYaml $labels | nindent 4 }}
-  {{- with $.Values.generated.sealStages }}
-  # The next upgrade or rollback compares its seal keys with these.
+  # The next upgrade or rollback compares its CAs and seal keys with these.
   annotations:
+    secrets.pi/ca-ids: {{ join "," $.Values.generated.caIds | quote }}
+  {{- with $.Values.generated.sealStages }}
     secrets.pi/seal-secret: {{ $.Values.generated.sealSecret }}
     secrets.pi/seal-stages: {{ toJson . | quote }}
   {{- end }}

@@ -5,8 +5,11 @@ Secret with the stages of its CAs.
 
 Helm and Argo CD keep both objects, because outdated values and a rollback would otherwise delete
 them. Without IgnoreExtraneous, Argo CD would then report the application as out of sync.
+
+The generated values ask for the policy once a CA was retired. The operator's own value wins.
 */}}
-{{- if .Values.protectCa }}
+{{- $byDefault := and .Values.generated.protectCa (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+{{- if hasKey .Values "protectCa" | ternary .Values.protectCa $byDefault }}
 {{- $name := printf "pi-ca.%s.%s" .Release.Namespace .Release.Name }}
 {{- $keep := dict
   "helm.sh/resource-policy" "keep"

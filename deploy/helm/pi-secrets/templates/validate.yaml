@@ -8,6 +8,17 @@
 {{- fail "the value `image` is missing. Push the image pi-secrets to your registry (docs/install.md), and add `image: REGISTRY/pi-secrets:TAG` to your values.yaml" }}
 {{- end }}
 
+{{- /* Helm drops the defaults below a key that is empty in the operator's values. */}}
+{{- range $path := list "node" "node.storage" "gateway" "gateway.service" "gateway.service.type" "rollout" "networkPolicy" "networkPolicy.enabled" }}
+{{- $value := $.Values }}
+{{- range splitList "." $path }}
+{{- if not (hasKey $value .) }}
+{{- fail (printf "the value `%s` is empty, which removes the chart's default. Delete its line from your values" $path) }}
+{{- end }}
+{{- $value = get $value . }}
+{{- end }}
+{{- end }}
+
 {{- if ne .Release.Namespace $generated.namespace }}
 {{- fail (printf "the release is in the namespace %q, but the nodes' addresses and Secrets are in %q. Add `--namespace %s`, or change `namespace` in the cluster file" .Release.Namespace $generated.namespace $generated.namespace) }}
 {{- end }}
@@ -16,6 +27,10 @@
 {{- if not (hasKey $.Values.generated.nodes (toString (int64 .))) }}
 {{- fail (printf "cannot hold node %d: the region's nodes are %s" (int64 .) (keys $.Values.generated.nodes | sortAlpha | join ", ")) }}
 {{- end }}
+{{- end }}
+
+{{- if not (or (hasKey (.Values.backup | default dict) "enabled") (include "pi.hasBackupDir" .)) }}
+{{- fail "the value `backup.enabled` is missing. Without backups, the loss of the namespace destroys the region's data. To schedule them: /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#schedule-backups. To run without them for now, add `backup: {enabled: false}` to your values.yaml" }}
 {{- end }}
 
 {{- if (.Values.backup).enabled }}

@@ -67,7 +67,13 @@ impl ClusterFile<'_> {
             Some(Authority::Pem(pem)) => {
                 return Ok(TrustedCas::new(Path::new("certificate-authority-data"), pem).ok());
             }
-            Some(Authority::None) | None => return Ok(self.own_cas()),
+            Some(Authority::None) => return Ok(self.own_cas()),
+            // A new clone's configuration will trust the committed file.
+            None => {
+                let committed = self.beside(layout::TRUSTED);
+                let both = format!("{}\n{}", self.cas(), read_pem(&committed));
+                return Ok(TrustedCas::new(&committed, both.as_bytes()).ok());
+            }
         };
         match read {
             // The command may be replacing an expired CA.

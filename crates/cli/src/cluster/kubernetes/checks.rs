@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use pi_cluster_file::Host;
 use serde_json::Value;
 
 use super::GUIDES;
@@ -14,7 +13,6 @@ use super::helm::{self, DESCRIPTION, Helm, Lookup, Revision};
 use super::keys::{self, Direction};
 use super::objects::{CLAIM, HOOK, JOB, Objects, POD, STATEFUL_SET};
 use super::release::{Applier, RELEASE_ANNOTATION, Release};
-use crate::cluster::file::certificates::Verdict;
 use crate::cluster::preview::Preview;
 use crate::cluster::rollout::rules::{self, Deployed, Listed, Values};
 use crate::cluster::workload::{annotation, items, label, pod_spec, text};
@@ -34,7 +32,7 @@ pub(super) enum EarlierKeys {
     Refuse,
     /// `--step-back`: accept a step that `pi-region rotate KEY abandon` has recorded.
     StepBack,
-    /// Accept an earlier CA with a warning, because no later copy may have survived.
+    /// Accept an earlier CA with `--force`, because no later copy may have survived.
     Restore,
 }
 
@@ -45,6 +43,8 @@ pub(super) struct Request<'a> {
     pub overrides: Overrides,
     pub earlier_keys: EarlierKeys,
     pub takes_over: bool,
+    /// `--force`.
+    pub is_forced: bool,
 }
 
 /// A change that has passed the checks.
@@ -70,7 +70,7 @@ impl Release<'_> {
     pub(super) async fn check(&self, request: &Request<'_>, cx: &Context) -> Result<Checked> {
         let has_earlier_ca = self.check_cas(request, cx).await?;
         let forgets_seal_keys = self.check_seal_keys(request).await?;
-        self.check_certificate(cx)?;
+        self.check_certificate(request, cx).await?;
 
         let (rendered, by_helm) = match &self.applier {
             Applier::Helm(helm) => {
@@ -96,6 +96,7 @@ impl Release<'_> {
             self.check_may_end_hold(&checked.rendered).await?;
         }
         self.check_rules_of_hook(&checked)?;
+        self.warn_of_missing_upload_key(&checked.rendered, cx).await;
 
         self.create_namespace(&["--dry-run=server"]).await?;
         if self.has_namespace {
@@ -115,6 +116,17 @@ impl Release<'_> {
     /// Returns whether the change takes the CAs to an earlier stage.
     async fn check_cas(&self, request: &Request<'_>, cx: &Context) -> Result<bool> {
         match keys::ca_direction(self.file, self.region, &self.kubectl, request.preview.dir()).await? {
+            Direction::Outdated(undone)
+                if request.earlier_keys == EarlierKeys::Restore && !request.is_forced =>
+            {
+                Err(Failure::local(format!(
+                    "{} is outdated: in {}, it {undone}. Nothing was changed. Get the latest copy of that \
+                     directory. If none is left, add --force. Clients then need its file ca/ca.crt, and a CA that \
+                     had leaked must be replaced again",
+                    self.file.keys().dir.display(),
+                    self.kubectl
+                )))
+            }
             Direction::Back(undone) | Direction::Outdated(undone)
                 if request.earlier_keys == EarlierKeys::Restore =>
             {
@@ -170,36 +182,6 @@ impl Release<'_> {
             "To delete the policy of `protectCa`: {}. Then repeat the command",
             self.kubectl.advice(&delete)
         )
-    }
-
-    /// Refuses a public certificate that clients would not accept, because all gateways load a
-    /// changed Secret at the same time. The operator's configuration stands for those of the
-    /// clients.
-    fn check_certificate(&self, cx: &Context) -> Result {
-        if self.leader.is_err() {
-            return Ok(());
-        }
-        let (file, gateway) = (self.file, self.gateway());
-        let (chain, path) =
-            (file.user_certificate(gateway), file.user_certificate_path(gateway).unwrap_or_default());
-        let cas = file.trusted_cas(&file.operator_context(cx))?;
-        let Some(cas) = cas.filter(|_| !chain.is_empty()) else { return Ok(()) };
-
-        let names = [&gateway.host].into_iter().chain(&file.cluster.gateway_names).map(Host::as_str);
-        match Verdict::of(&cas, &chain, &Vec::from_iter(names)) {
-            Verdict::Trusted => Ok(()),
-            Verdict::Refused(cause) => Err(Failure::local(format!(
-                "clients would refuse {path}: {cause}\nNothing was changed. Correct the certificate, or put back the \
-                 one that the gateways use, with its key. Then repeat the command"
-            ))),
-            Verdict::Unverifiable => {
-                cx.warn(&format!(
-                    "cannot check whether clients accept {path}, because the configuration of `pi` has only the \
-                     cluster's own CA ({GUIDES}/keys-and-certificates.md)"
-                ));
-                Ok(())
-            }
-        }
     }
 
     /// The objects that the release would have with these values.

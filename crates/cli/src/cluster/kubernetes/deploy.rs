@@ -113,6 +113,11 @@ async fn change(file: &ClusterFile<'_>, plans: &[Plan<'_>], cx: &Context) -> Res
         tasks.push(format!("Form the new regions: `pi cluster form -f {} --wait 10m`", file.quoted_path()));
     }
     tasks.extend(plans.iter().filter_map(Plan::backup_task));
+    for name in BTreeSet::from_iter(plans.iter().flat_map(|plan| plan.release.dropped_regions())) {
+        tasks.push(format!(
+            "Uninstall region {name}, whose gateways keep serving until then: {GUIDES}/kubernetes.md#uninstall"
+        ));
+    }
     if plans.iter().any(|plan| !plan.release.objects.held_nodes().is_empty()) {
         tasks.push(format!(
             "If this has finished a restore or a recovery, repeat the revocations and the other changes that it \
@@ -221,12 +226,7 @@ impl Plan<'_> {
 
     fn backup_task(&self) -> Option<String> {
         let region = self.release.region;
-        let mut settings = region.nodes.values().map(|node| &node.settings).chain([&region.settings]);
-        let has_directory =
-            settings.any(|it| it.get("backup").is_some_and(|backup| backup.get("dir").is_some()));
-        let has_job = self.checked.rendered.of_kind("CronJob").count() > 0;
-
-        (!has_directory && !has_job).then(|| {
+        (!self.release.will_take_backups(&self.checked.rendered)).then(|| {
             format!(
                 "Schedule backups of {}, or the loss of its namespace destroys its data: \
                  {GUIDES}/kubernetes-backups.md#schedule-backups",

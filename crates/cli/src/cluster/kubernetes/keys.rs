@@ -23,7 +23,7 @@ use crate::context::unreadable;
 use crate::failure::{Failure, Result};
 
 /// The Secret that shows the namespace's CAs. Those of removed nodes keep earlier annotations.
-const GATEWAY_SECRET: &str = "pi-gateway-keys";
+pub(super) const GATEWAY_SECRET: &str = "pi-gateway-keys";
 
 /// The keys that are rotated.
 #[derive(Clone, Copy)]

@@ -53,11 +53,16 @@ impl<'a> Plan<'a> {
             overrides: Overrides { hold, gateway_image: None },
             earlier_keys: if args.step_back { EarlierKeys::StepBack } else { EarlierKeys::Refuse },
             takes_over: args.take_over,
+            is_forced: args.force,
         };
         let checked = release.check(&request, cx).await?;
-        if let (Ok(_), Some(cx)) = (&release.leader, release::operator_context(file, preview, cx)) {
-            versions::check(file, region, &cx).await?;
-            issuers::check(file, region, &issuers::of_region(region), &cx).await?;
+        let operator = release::operator_context(file, preview, cx);
+        if !args.force {
+            release.check_losses(&checked.rendered, operator.as_ref().unwrap_or(cx)).await?;
+        }
+        if let (Ok(_), Some(cx)) = (&release.leader, &operator) {
+            versions::check(file, region, cx).await?;
+            issuers::check(file, region, &issuers::of_region(region), cx).await?;
         }
 
         if let (Err(cause), true) = (&release.leader, release.is_formed() && args.hold.is_empty()) {

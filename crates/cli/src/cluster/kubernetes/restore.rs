@@ -17,6 +17,7 @@
 //! **Invariant:** step 4 never overwrites data, and never creates a second restored node. It first
 //! asks the pods of all new nodes, and restores only if none of them reports data.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs::File;
 
@@ -39,6 +40,7 @@ use crate::cluster::options::RestoreArgs;
 use crate::cluster::preview::Preview;
 use crate::cluster::restore::advice::{Advice, Knowledge};
 use crate::cluster::restore::consequences::Consequences;
+use crate::cluster::restore::damage::Damage;
 use crate::cluster::restore::revocations::{OldRegion, Revocations, check_forced};
 use crate::cluster::restore::{RESTORE_FACTOR, generate_options, goes_on, read_backup, seed, undo};
 use crate::cluster::workload::pod_name;
@@ -54,6 +56,8 @@ struct Restore<'a> {
     advice: Advice<'a>,
     /// The id of the first node.
     first: u64,
+    /// What step 4 has found.
+    damage: Cell<Damage>,
 }
 
 /// Runs the command.
@@ -75,7 +79,15 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &RestoreArgs, cx: &Context
     let preview = generator.preview(&generate_options(region, args.backup())).await?;
     let release = Release::open(file, region, kubectl, &args.kubernetes, &preview, cx).await?;
     let first = *region.nodes.keys().next().expect("a region has a node");
-    let this = Restore { args, release, backup, generator, advice: Advice { file, region }, first };
+    let this = Restore {
+        args,
+        release,
+        backup,
+        generator,
+        advice: Advice { file, region },
+        first,
+        damage: Cell::default(),
+    };
 
     match this.find_stage(cx).await? {
         Stage::Start => this.start(preview, cx).await,
@@ -175,6 +187,7 @@ impl Restore<'_> {
             overrides: Overrides { hold: Some(hold), gateway_image: None },
             earlier_keys: EarlierKeys::Restore,
             takes_over: self.args.take_over,
+            is_forced: self.args.force,
         };
         self.release.check(&request, cx).await
     }
@@ -244,7 +257,7 @@ impl Restore<'_> {
             tasks.extend(self.tasks(knowledge, cx));
         }
         generator::print_tasks(&tasks, cx);
-        outcome
+        outcome.and_then(|()| self.damage.get().check(region))
     }
 
     /// Prints where the restore acts, what is lost and what comes back. Refuses a region whose
@@ -323,7 +336,9 @@ impl Restore<'_> {
         let restore = ["restore", "--config", NODE_CONFIG, "--alone", "-"];
         let printed =
             kubectl.pi_region(pod, &restore, backup.into(), file.wait.saturating_mul(RESTORE_FACTOR)).await;
-        printed.map_err(|failure| self.not_restored(&failure))?.err.lines().for_each(|line| cx.show(line));
+        let warnings = printed.map_err(|failure| self.not_restored(&failure))?.err;
+        warnings.lines().for_each(|line| cx.show(line));
+        self.damage.set(Damage::reported_in(&warnings));
         cx.line(format!("node/{} has the backup's data", self.first));
         Ok(())
     }

@@ -3,7 +3,7 @@
 //! that, because a reload is only a signal. A server that refuses a file keeps its earlier
 //! settings, and reports the cause in the region's status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
@@ -22,13 +22,15 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// each refusal. A server may have read its files while they were being replaced.
 const REFUSED_FOR: Duration = Duration::from_secs(8);
 
-/// Fails if a server of the cluster file keeps refusing its new files. Each region of `file` must
-/// already have a Raft group, because this reads its status.
-pub(super) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
+/// Fails if a server of the cluster file keeps refusing its new files. Returns a task for each
+/// gateway that runs although the file lacks it. Each region of `file` must already have a Raft
+/// group, because this reads its status.
+pub(super) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result<Vec<String>> {
     let regions = file.cluster.regions.values().map(|region| lasting_refusals(file, region, cx));
-    let refusals = BTreeMap::from_iter(try_join_all(regions).await?.into_iter().flatten());
+    let (refusals, statuses): (Vec<_>, Vec<_>) = try_join_all(regions).await?.into_iter().unzip();
+    let refusals = BTreeMap::from_iter(refusals.into_iter().flatten());
     if refusals.is_empty() {
-        return Ok(());
+        return Ok(removed_gateways(file, &statuses).into_iter().map(stop_task).collect());
     }
 
     for ((host, server), cause) in &refusals {
@@ -42,6 +44,21 @@ pub(super) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
          not restart them. Remove the causes above, and repeat the command",
         refusals.len()
     )))
+}
+
+/// The names of the gateways that report to a region, but are not in the file.
+fn removed_gateways<'a>(file: &ClusterFile<'_>, statuses: &'a [InspectRegionResponse]) -> BTreeSet<&'a str> {
+    let listed = Vec::from_iter(file.cluster.gateways.iter().map(|gateway| file.gateway_name(gateway)));
+    let nodes = statuses.iter().flat_map(|status| &status.nodes).flat_map(|node| &node.status);
+    let names = nodes.flat_map(|node| &node.gateways).map(|report| &report.name);
+    names.filter(|name| !listed.contains(name)).map(String::as_str).collect()
+}
+
+fn stop_task(gateway: &str) -> String {
+    format!(
+        "Stop the gateway {gateway}, which still serves although the cluster file lacks it: \
+         /usr/share/doc/pi-secrets/operating/scaling.md#remove-a-gateway"
+    )
 }
 
 /// Why a gateway has refused its files, if the status shows that.
@@ -59,11 +76,12 @@ pub(super) fn gateway_refusal(
 /// The cause of each refusal, by the server's machine and name.
 type Refusals<'a> = BTreeMap<(&'a Host, String), String>;
 
+/// The region's refusals, and the status that shows them.
 async fn lasting_refusals<'a>(
     file: &'a ClusterFile<'_>,
     region: &'a Region,
     cx: &Context,
-) -> Result<Refusals<'a>> {
+) -> Result<(Refusals<'a>, InspectRegionResponse)> {
     let target = FileRegion::open(file, region, cx).await?;
     let (begun, mut retry) = (Instant::now(), RetryDeadline::new(file.wait));
     tokio::time::sleep(REPORTED_AFTER).await;
@@ -85,7 +103,7 @@ async fn lasting_refusals<'a>(
                     silent.id, region.name
                 ));
             }
-            return Ok(found);
+            return Ok((found, status));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }

@@ -20,6 +20,7 @@
 //! here, and takes no turns.
 
 mod probe;
+pub(super) mod running;
 pub(super) mod trust;
 
 use std::slice;

@@ -11,7 +11,7 @@
 //! [`Installer`] also notes whether the servers need a restart, so that the command can end with
 //! that task.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
@@ -25,6 +25,7 @@ use super::pi_region::Installed;
 use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Unit};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::generator::Generator;
+use crate::cluster::preview::Preview;
 use crate::cluster::program::Printed;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -35,8 +36,8 @@ pub(super) struct Installer<'a> {
     pub generator: Generator<'a>,
     /// Whether any machine has reported a setting that takes effect only after a restart.
     needs_restart: Cell<bool>,
-    /// Whether a gateway still serves a region that the file no longer lists. A restart ends that.
-    drops_region: Cell<bool>,
+    /// For each machine, whether its latest installation has kept a retired seal key.
+    keeps_seal_key: RefCell<BTreeMap<Host, bool>>,
 }
 
 /// The options of `pi-region install`.
@@ -54,7 +55,7 @@ pub(super) struct InstallOptions<'a> {
 impl<'a> Installer<'a> {
     pub(super) fn new(file: &'a ClusterFile<'a>, ca_key: Option<&'a Path>) -> Self {
         let generator = Generator::new(file, ca_key);
-        Self { file, generator, needs_restart: Cell::new(false), drops_region: Cell::new(false) }
+        Self { file, generator, needs_restart: Cell::new(false), keeps_seal_key: RefCell::default() }
     }
 
     /// Runs `pi-region generate` after the members have changed. That drops the removed nodes'
@@ -151,8 +152,8 @@ impl<'a> Installer<'a> {
         printed.err = printed.err.split_inclusive('\n').filter(|line| !is_expected(line)).collect();
 
         let installed = Installed::parse(&printed);
-        self.needs_restart.update(|needs| needs || installed.needs_restart);
-        self.drops_region.update(|drops| drops || installed.drops_region);
+        self.needs_restart.update(|needs| needs || installed.needs_restart || installed.drops_region);
+        self.keeps_seal_key.borrow_mut().insert(machine.host.clone(), installed.keeps_seal_key);
         show(machine.host, &printed, cx);
         Ok(installed)
     }
@@ -172,17 +173,38 @@ impl<'a> Installer<'a> {
         ssh::on_each(self.file.machines(), cx, work).await
     }
 
+    /// What one machine would do with its previewed file. `None` if it does not answer, or refuses.
+    pub(super) async fn dry_run(
+        &self,
+        host: &Host,
+        preview: &Preview,
+        install: &InstallOptions<'_>,
+    ) -> Option<Installed> {
+        let printed = install.run(self.file.machine(host), &preview.dir().join(HOSTS), &["--dry-run"]).await;
+        printed.ok().as_ref().map(Installed::parse)
+    }
+
+    /// Fails if a node still has a seal key that the command should have taken from it.
+    pub(super) fn check_seal_keys_are_gone(&self) -> Result {
+        let machines = self.keeps_seal_key.borrow();
+        let hosts =
+            Vec::from_iter(machines.iter().filter(|(_, keeps)| **keeps).map(|(host, _)| host.as_str()));
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::local(format!(
+            "the nodes on {} still have a seal key that was retired. Everything else is done. Follow the \
+             warnings above, and then run `pi cluster deploy -f {}`",
+            hosts.join(", "),
+            self.file.quoted_path()
+        )))
+    }
+
     /// The operator's tasks that follow from this run's changes.
     pub(super) fn tasks(&self) -> Vec<String> {
         let mut tasks = Vec::new();
-        let restart = format!("`pi cluster restart -f {}`", self.file.quoted_path());
-        if self.drops_region.get() {
-            tasks.push(format!(
-                "If the file lacks a region by mistake, deploy the latest file, and restart no gateway before \
-                 that. Otherwise restart the servers: {restart}"
-            ));
-        } else if self.needs_restart.get() {
-            tasks.push(format!("Restart the servers: {restart}"));
+        if self.needs_restart.get() {
+            tasks.push(format!("Restart the servers: `pi cluster restart -f {}`", self.file.quoted_path()));
         }
         tasks.extend(self.generator.tasks());
         tasks

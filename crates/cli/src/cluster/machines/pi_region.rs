@@ -5,7 +5,9 @@
 //! The machines may have other releases than `pi`, so the parsers look only for JSON and for
 //! [`pi_cluster_file::phrases`].
 
-use pi_cluster_file::phrases::{GATEWAY_NAME, KEY_NOT_CHECKED, NEEDS_RESTART, UNTIL_RESTART};
+use pi_cluster_file::phrases::{
+    CHANGES_BACKUP_DIR, GATEWAY_NAME, KEEPS_SEAL_KEY, KEY_NOT_CHECKED, NEEDS_RESTART, UNTIL_RESTART,
+};
 use pi_cluster_file::restore::InstalledNode;
 
 use super::ssh::{Machine, NODE};
@@ -18,7 +20,8 @@ pub(super) const NODE_CONFIG: &str = "/etc/pi-region.toml";
 /// The command that prints a machine's [`InstalledNode`].
 pub(super) const DESCRIBE_NODE: [&str; 5] = [NODE, "describe", "node", "--config", NODE_CONFIG];
 
-/// What `pi-region install` has left for a restart.
+/// What `pi-region install` has reported.
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Installed {
     /// Whether a server of the machine needs a restart for a new setting.
@@ -27,6 +30,10 @@ pub(super) struct Installed {
     pub gateway_needs_restart: bool,
     /// Whether its gateway serves a region that has left the file.
     pub drops_region: bool,
+    /// Whether its node still has a seal key that the file has retired.
+    pub keeps_seal_key: bool,
+    /// In a dry run, whether its node would lose its directory for backups.
+    pub changes_backup_dir: bool,
 }
 
 impl Installed {
@@ -35,6 +42,8 @@ impl Installed {
             needs_restart: printed.all().contains(NEEDS_RESTART),
             gateway_needs_restart: printed.out.contains(&format!("{GATEWAY_NAME} {NEEDS_RESTART}")),
             drops_region: printed.all().contains(UNTIL_RESTART),
+            keeps_seal_key: KEEPS_SEAL_KEY.iter().any(|phrase| printed.all().contains(phrase)),
+            changes_backup_dir: printed.out.contains(CHANGES_BACKUP_DIR),
         }
     }
 }

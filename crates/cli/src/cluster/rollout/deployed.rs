@@ -33,7 +33,8 @@ pub(in crate::cluster) struct Deployed {
 /// A node's StatefulSet.
 pub(in crate::cluster) struct StatefulSet {
     pub region: Option<String>,
-    pub image: Option<String>,
+    /// The ids of the present and the retired CAs. Empty if an earlier chart has applied it.
+    pub ca_ids: BTreeSet<String>,
     /// The node's configuration, in TOML.
     pub config: Option<String>,
     /// The size of the node's volume.
@@ -92,7 +93,7 @@ impl From<&Value> for StatefulSet {
         let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
         Self {
             region: label(set, "region").map(str::to_owned),
-            image: workload::image(workload::pod_spec(set)).map(str::to_owned),
+            ca_ids: split_ids(annotation(set, "secrets.pi/ca-ids")),
             config: annotation(&set["spec"]["template"], CONFIG_ANNOTATION).map(str::to_owned),
             storage: text(&claim["resources"]["requests"]["storage"]).to_owned(),
             storage_class: text(&claim["storageClassName"]).to_owned(),
@@ -110,6 +111,11 @@ impl From<&Value> for Pod {
             config: annotation(pod, CONFIG_ANNOTATION).map(str::to_owned),
         }
     }
+}
+
+/// Reads a list with commas, as the chart writes it.
+pub(super) fn split_ids(list: Option<&str>) -> BTreeSet<String> {
+    list.unwrap_or_default().split_terminator(',').map(str::to_owned).collect()
 }
 
 /// Those of `ids` that the cluster file has in neither `nodes` nor `removed`.

@@ -12,28 +12,27 @@
 //! | `nodes` | `removed` | `hold` | result |
 //! |---|---|---|---|
 //! | 7, 8, 9 | 1 to 6 | 7 | a restore: the nodes 4, 5 and 6 are stopped |
-//! | 4, 5, 6 | 1, 2, 3 | 4 | node 4 serves, so the ordinary checks apply |
-//! | 4, 5, 7 | 1, 2, 3, 6 | 4 | refused: no Job would add node 7 |
+//! | 4, 5, 6 | 1, 2, 3 | 4 | refused: node 4 serves, so the `hold` was forgotten |
 //! | 1, 2, 3 | | 1 | refused: the file does not list the nodes 4, 5 and 6 |
 //! | 1, 2, 3 | 4, 5, 6 | 1 | refused: the region has had the ids 1, 2 and 3 |
 
 use jiff::Timestamp;
 use pi_cluster_file::Region;
 
-use super::deployed::{Deployed, unlisted};
+use super::deployed::{Deployed, StatefulSet, unlisted};
 use super::values::{self, KEYS_GUIDE, Values};
 use super::{RESTORE_GUIDE, restore_steps};
 use crate::cluster::file::ClusterFile;
 
-/// Whether a held release restores or recovers the region, so that the old nodes may be stopped.
-/// Otherwise the region continues, and the rules of an ordinary upgrade apply.
-pub(super) fn starts_again(
+/// Refuses a held release, unless it restores or recovers the region. The old nodes may then be
+/// stopped.
+pub(super) fn check(
     file: &ClusterFile<'_>,
     region: &Region,
     release: &Values,
     deployed: &Deployed,
     now: Timestamp,
-) -> Result<bool, String> {
+) -> Result<(), String> {
     check_same_region(region, deployed)?;
 
     // Either sign of a working region can be missing. The leader seems down if the gateway is
@@ -47,8 +46,7 @@ pub(super) fn starts_again(
     // A restore keeps no member, and a region with a leader needs no recovery.
     let is_member = |id| deployed.leader.as_ref().is_ok_and(|seen| seen.members.contains_key(id));
     if region.nodes.keys().any(|id| deployed.serves(*id) || is_member(id)) {
-        check_needs_no_job(region, release, deployed)?;
-        return Ok(false);
+        return Err(still_works(region));
     }
 
     check_all_are_listed(region, deployed)?;
@@ -56,7 +54,7 @@ pub(super) fn starts_again(
         check_ids_are_new(region, deployed)?;
         values::check_new_nodes_can_start(region, release, deployed, now)?;
     }
-    Ok(true)
+    Ok(())
 }
 
 /// Refuses to stop the nodes of another region, which often have the same ids.
@@ -75,7 +73,7 @@ fn check_same_region(region: &Region, deployed: &Deployed) -> Result<(), String>
 }
 
 /// Refuses to stop the nodes of another installation, such as production for a restore of staging.
-/// An older copy of `keys` passes, because the nodes also record their retired seal keys.
+/// An older copy of `keys` passes, because the nodes also record their retired seal keys and CAs.
 fn check_same_installation(
     file: &ClusterFile<'_>,
     region: &Region,
@@ -85,6 +83,10 @@ fn check_same_installation(
     let is_known = |key: &String| release.seal_stages.as_ref().is_some_and(|it| it.get(key).is_some());
     let leaving = deployed.leaving(region);
     let sets = leaving.iter().map(|id| &deployed.stateful_sets[id]);
+    let lacks_cas = |set: &StatefulSet| {
+        !set.ca_ids.is_empty() && !release.ca_ids.is_empty() && set.ca_ids.is_disjoint(&release.ca_ids)
+    };
+    let has_other_cas = sets.clone().any(lacks_cas);
     let other_sets = sets.filter(|set| !release.has_seal_keys_of(set));
     let mut recorded = other_sets.filter_map(|set| set.seal_stages.as_ref());
 
@@ -93,6 +95,8 @@ fn check_same_installation(
         format!("they belong to the cluster {other:?}, and the release to {name:?}")
     } else if recorded.any(|stages| !stages.0.keys().any(is_known)) {
         "the release has none of their seal keys".to_owned()
+    } else if has_other_cas {
+        "the release has none of their CAs".to_owned()
     } else {
         return Ok(());
     };
@@ -103,28 +107,16 @@ fn check_same_installation(
     ))
 }
 
-/// Refuses a change that only the rollout Job could finish, because a held release has none.
-fn check_needs_no_job(region: &Region, release: &Values, deployed: &Deployed) -> Result<(), String> {
-    let must_join = |id: &&u64| match &deployed.leader {
-        Ok(seen) if deployed.changes_nodes(region) => !seen.voters().contains(id),
-        _ => !deployed.stateful_sets.contains_key(id),
-    };
-    let joining = Vec::from_iter(region.nodes.keys().filter(must_join));
-
-    let change = if !joining.is_empty() {
-        format!("add the nodes {joining:?}")
-    } else if let Some(image) = values::new_image(release, deployed) {
-        format!("restart the nodes with the image {image}")
-    } else {
-        return Ok(());
-    };
-    Err(format!(
-        "region {} still works, but the value `hold` is set, so no Job would {change}. Nothing was changed.\n\
+/// The refusal of a `hold` that was forgotten, or that a revert has brought back.
+fn still_works(region: &Region) -> String {
+    format!(
+        "region {} still works, but the value `hold` is set. No Job would change or restart its nodes, and no \
+         scheduled backup would run. Nothing was changed.\n\
          For an ordinary change, remove `hold` from the values, and run `pi cluster deploy -f cluster.toml`. If \
          the region has just lost its majority, repeat the recovery in a minute.\n{}",
         region.name,
         restore_steps(region)
-    ))
+    )
 }
 
 /// Refuses a cluster file that was written before one of the deployed nodes existed.

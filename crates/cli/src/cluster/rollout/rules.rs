@@ -30,7 +30,7 @@ pub(in crate::cluster) enum Verdict {
 /// Whether [`judge`] depends on the leader's answer. Otherwise the hook does not ask for it, so
 /// that a release which repairs a region does not wait for that region.
 pub(super) fn needs_leader(region: &Region, release: &Values, deployed: &Deployed) -> bool {
-    deployed.changes_nodes(region) || (release.is_held && values::new_image(release, deployed).is_some())
+    deployed.changes_nodes(region) || (release.is_held && !deployed.stateful_sets.is_empty())
 }
 
 /// Accepts a release, or returns the complete message of its refusal.
@@ -45,7 +45,8 @@ pub(in crate::cluster) fn judge(
     values::check_volumes(region, release, deployed)?;
     values::check_seal_keys(region, release, deployed)?;
 
-    if release.is_held && held::starts_again(file, region, release, deployed, now)? {
+    if release.is_held {
+        held::check(file, region, release, deployed, now)?;
         return Ok(Verdict::StartAgain);
     }
     judge_upgrade(file, region, release, deployed, now)
@@ -100,12 +101,9 @@ fn judge_upgrade(
             return Ok(Verdict::Pass("the region does not answer, but no pod is deleted"));
         }
         Err(cause) => {
-            let still_serves =
-                "The value `hold` does not stop those nodes, because a node that stays still serves. ";
             return Err(format!(
                 "the release deletes the pods of the nodes {leaving:?}, and the region cannot confirm that this \
-                 is safe. Nothing was changed. The cause: {cause}\n{}{}",
-                if release.is_held { still_serves } else { "" },
+                 is safe. Nothing was changed. The cause: {cause}\n{}",
                 restore_steps(region)
             ));
         }

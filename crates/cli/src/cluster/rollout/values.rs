@@ -2,14 +2,14 @@
 //! for those values. A rule passes if its variable is missing, because an earlier chart or earlier
 //! values lack it. [`super::rules`] calls them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use pi_cluster_file::Region;
 use pi_cluster_file::stages::Stages;
 use serde::de::DeserializeOwned;
 
-use super::deployed::{Deployed, StatefulSet};
+use super::deployed::{Deployed, StatefulSet, split_ids};
 use super::restore_steps;
 
 pub(super) const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
@@ -20,8 +20,8 @@ const POD_STARTS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 pub(in crate::cluster) struct Values {
     /// Whether the value `hold` lists a node.
     pub(super) is_held: bool,
-    /// The nodes' image.
-    pub(super) image: Option<String>,
+    /// The ids of the present and the retired CAs. Empty under an earlier chart.
+    pub(super) ca_ids: BTreeSet<String>,
     storage: Option<String>,
     storage_class: String,
     /// The name of the Secret with the *seal keys*, which protect the region's encryption keys.
@@ -41,7 +41,7 @@ impl Values {
         let var = |name| var(name).filter(|value| !value.is_empty());
         Ok(Self {
             is_held: var("CHART_HOLD").is_some(),
-            image: var("CHART_IMAGE"),
+            ca_ids: split_ids(var("CHART_CA_IDS").as_deref()),
             storage: var("CHART_STORAGE"),
             storage_class: var("CHART_STORAGE_CLASS").unwrap_or_default(),
             seal_secret: var("CHART_SEAL_SECRET"),
@@ -76,12 +76,6 @@ fn malformed(name: &str, cause: &dyn std::error::Error) -> String {
         "cannot read the value `generated.{name}`: {cause}. Nothing was changed. Do not edit the generated \
          values. To write them again: `pi cluster deploy -f cluster.toml`"
     )
-}
-
-/// The release's image, if a deployed node has another one.
-pub(super) fn new_image<'a>(release: &'a Values, deployed: &Deployed) -> Option<&'a str> {
-    let all_have = |wanted| deployed.stateful_sets.values().all(|set| set.image.as_deref() == Some(wanted));
-    release.image.as_deref().filter(|wanted| !all_have(wanted))
 }
 
 /// Refuses another size or class of the volumes, because a StatefulSet's claim template cannot

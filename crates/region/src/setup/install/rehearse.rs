@@ -146,7 +146,7 @@ fn check_space(config: &Checked, backup_bytes: u64) -> Result<()> {
 }
 
 fn restore_as_node(config: &Path, machine: &dyn Machine) -> Result<String> {
-    let mut command = machine.as_node(&std::env::current_exe()?);
+    let mut command = machine.as_user_of(Program::Node, &std::env::current_exe()?);
     command.args(["restore", "--rehearsal", "-", "--config"]).arg(config);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child =

@@ -4,6 +4,7 @@
 //! generated:
 //!   region: "us-central1"
 //!   namespace: "pi"
+//!   caIds: ["3f5c0a9d41e7b268"]
 //!   sealSecret: pi-seal-6a627a28815bd41c
 //!   sealStages: {"9be72f31":"active"}
 //!   formatUntil: {"1":"2027-01-12T09:30:00Z"}
@@ -26,6 +27,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use jiff::Timestamp;
+use pi_cluster_file::stages::Stage;
 use pi_types::terminal::escaped;
 use toml::{Table, toml};
 
@@ -49,7 +51,13 @@ impl Release<'_> {
         writeln!(fields, "region: \"{}\"", self.region.name)?;
         writeln!(fields, "namespace: \"{}\"", self.kubernetes.namespace())?;
 
+        let cas = Rotated::Cas.in_files(&gateway.files, Path::new(""))?;
+        if cas.0.values().any(|stage| *stage == Stage::Retired) {
+            writeln!(fields, "protectCa: true")?;
+        }
+
         // The chart's hook checks an upgrade with these.
+        writeln!(fields, "caIds: {}", serde_json::to_string(&Vec::from_iter(cas.0.keys()))?)?;
         if let Some(seal) = seal {
             writeln!(fields, "sealSecret: {}", seal.name)?;
         }

@@ -15,7 +15,7 @@ use std::process::Command;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_e2e::command::{execute, program, succeed};
-use pi_e2e::files::root;
+use pi_e2e::files::{read, root};
 use pi_e2e::released::Directories;
 use pi_e2e::{CommandOutput, ControlPlane, Exit, Supervised, tenant};
 use pi_test_support::disk::Disk;
@@ -48,6 +48,7 @@ impl Release {
             this.kube.url()
         );
         fs::write(this.path("cluster.toml"), file).unwrap();
+        fs::write(this.path("values.yaml"), "image: localhost/pi:1\nbackup: {enabled: false}\n").unwrap();
         fs::copy(this.kube.ca(), this.path("own.crt")).unwrap();
         fs::write(this.path("own.token"), "the-token-of-an-issuer").unwrap();
         this.generate(&["--new"]).await;
@@ -74,7 +75,8 @@ impl Release {
     async fn helm(&self, verb: &str, options: &[&str]) -> CommandOutput {
         let values = self.path("us-central1/values.yaml");
         let chart = chart();
-        let usual = [verb, "pi", &chart, "-n", &self.namespace, "-f", &values, "--set=image=localhost/pi:1"];
+        let usual =
+            [verb, "pi", &chart, "-n", &self.namespace, "-f", &values, "-f", &self.path("values.yaml")];
         self.kube.helm(&[&usual, options].concat()).await.unwrap()
     }
 
@@ -182,7 +184,7 @@ async fn only_under_flux_the_hook_lacks_the_annotation_that_prints_its_refusal()
     let (archive, values) =
         (release.path("pi-secrets-1.0.0+0123abc.tgz"), release.path("us-central1/values.yaml"));
     let render =
-        ["template", &archive, "-n", &release.namespace, "-f", &values, "--set=image=localhost/pi:1"];
+        ["template", &archive, "-n", &release.namespace, "-f", &values, "-f", &release.path("values.yaml")];
     let from_git = release.kube.helm(&render).await.unwrap().succeeded();
     assert!(from_git.contains("pi-check-") && !from_git.contains(ANNOTATION));
 }
@@ -407,6 +409,36 @@ async fn the_regions_chart_refuses_bad_values() {
 
     let ran = release.kube.helm(&["template", "pi", &chart(), "--set=image=localhost/pi:1"]).await.unwrap();
     assert!(ran.err.contains("pi-region generate"), "{ran:?}");
+}
+
+/// The dotted paths of all keys below `value`, each after `prefix`.
+fn paths_below(value: &Value, prefix: &str) -> Vec<String> {
+    let paths = |(key, inner): (&String, &Value)| {
+        let path = format!("{prefix}{key}");
+        paths_below(inner, &format!("{path}.")).into_iter().chain([path])
+    };
+    value.as_object().into_iter().flatten().flat_map(paths).collect()
+}
+
+/// A key is empty, for example, once the last line below it was deleted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_value_is_either_accepted_or_named() {
+    let Some(release) = Release::new().await else { return };
+    let defaults = serde_saphyr::from_str(&read("deploy/helm/pi-secrets/values.yaml")).unwrap();
+    let required = "node node.storage gateway gateway.service gateway.service.type rollout networkPolicy \
+                    networkPolicy.enabled";
+    let required = Vec::from_iter(required.split(' '));
+    for path in &required {
+        let ran = release.helm("template", &[&format!("--set={path}=null")]).await;
+        assert!(ran.err.contains(&format!("the value `{path}` is empty")), "{ran:?}");
+    }
+
+    let mut optional = paths_below(&defaults, "");
+    optional
+        .retain(|path| !required.contains(&&**path) && !["image", "generated", "backup"].contains(&&**path));
+    let has_parent = |path: &str| optional.iter().any(|other| path.starts_with(&format!("{other}.")));
+    let emptied = optional.iter().filter(|path| !has_parent(path)).map(|path| format!("{path}=null"));
+    release.helm("install", &["--set", &Vec::from_iter(emptied).join(",")]).await.succeeded();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,6 +10,7 @@ mod first_operator;
 mod outdated;
 mod public;
 mod rotate;
+mod settings;
 
 use std::fs;
 use std::io::Write as _;

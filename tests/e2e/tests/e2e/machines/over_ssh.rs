@@ -4,6 +4,7 @@ mod failed_calls;
 mod gateways;
 mod issuers;
 mod large_drill;
+mod old_clone;
 mod other_cluster;
 mod reach;
 mod rehearsal;

@@ -43,7 +43,7 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 /// How long a gateway may take for the handshake, and then to list its regions.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Asks the gateways of one cluster file.
 pub(super) struct Probe<'a> {
@@ -265,7 +265,7 @@ impl<'a> Probe<'a> {
 }
 
 /// The chain that the gateway has presented.
-fn presented(stream: &TlsStream<Connection>) -> &[CertificateDer<'static>] {
+pub(super) fn presented(stream: &TlsStream<Connection>) -> &[CertificateDer<'static>] {
     stream.get_ref().1.peer_certificates().unwrap_or_default()
 }
 
@@ -276,7 +276,7 @@ fn no_response() -> ProbeError {
     ))
 }
 
-async fn list_regions(stream: TlsStream<Connection>) -> Result<ListRegionsResponse, String> {
+pub(super) async fn list_regions(stream: TlsStream<Connection>) -> Result<ListRegionsResponse, String> {
     let response = RegionsClient::new(channel(stream)).list_regions(ListRegionsRequest {}).await;
     response.map(tonic::Response::into_inner).map_err(|status| causes::text(&status))
 }

@@ -2,7 +2,7 @@
 //! set `UPDATE_GOLDENFILES=1`. A list of ids is written like `"1,2,3"`.
 //!
 //! - `deployed IDS` gives these nodes a StatefulSet, a volume and a pod that serves. The keys
-//!   `region`, `image`, `storage`, `class`, `seal` and `stages` change the StatefulSets.
+//!   `region`, `cas`, `storage`, `class`, `seal` and `stages` change the StatefulSets.
 //! - `down IDS` and `held IDS` change those pods. `uninstalled IDS` leaves only the volumes.
 //! - `leader IDS` reports these voters, which are up if their pods serve. `leader` alone is down.
 //! - `cluster NAME` names the cluster of the namespace's credential.
@@ -123,7 +123,11 @@ fn region_of<'a>(file: &'a ClusterFile<'_>) -> &'a Region {
 }
 
 fn stateful_set(args: &mut ArgumentConsumer<'_>) -> Value {
-    let annotations = json!({"secrets.pi/seal-secret": args.take_key("seal"), "secrets.pi/seal-stages": args.take_key("stages")});
+    let annotations = json!({
+        "secrets.pi/ca-ids": args.take_key("cas"),
+        "secrets.pi/seal-secret": args.take_key("seal"),
+        "secrets.pi/seal-stages": args.take_key("stages"),
+    });
     let claim = json!({
         "storageClassName": args.take_key("class"),
         "resources": {"requests": {"storage": args.take_key("storage")}},
@@ -131,7 +135,6 @@ fn stateful_set(args: &mut ArgumentConsumer<'_>) -> Value {
     json!({
         "metadata": {"labels": {"region": args.take_key("region").unwrap_or("eu")}, "annotations": annotations},
         "spec": {
-            "template": {"spec": {"containers": [{"name": "node", "image": args.take_key("image")}]}},
             "volumeClaimTemplates": [{"spec": claim}],
         },
     })

@@ -59,7 +59,7 @@ async fn an_abandoned_rotation_is_undone_only_with_step_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_back_of_the_ca_names_the_deletion_of_its_policy() {
     let Some(operator) = Operator::new().await else { return };
-    operator.write("values.yaml", "image: localhost/pi:1\nprotectCa: true\n");
+    operator.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\nprotectCa: true\n");
     operator.ok("deploy --new && rotate ca add && deploy && rotate ca abandon").await;
 
     // The API server loads and drops a policy with a delay.

@@ -47,7 +47,7 @@ impl Operator {
                 this.namespace
             ),
         );
-        this.write("values.yaml", "image: localhost/pi:1\n");
+        this.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\n");
         Some(this)
     }
 
@@ -62,7 +62,7 @@ impl Operator {
     pub fn of_running_region(kube: ControlPlane, dir: PathBuf) -> Self {
         let home = tempfile::tempdir().unwrap();
         let this = Self { kube, namespace: "pi".to_owned(), dir, wait: "1m", home, _gateway: None };
-        this.write("values.yaml", "image: localhost/pi:1\n");
+        this.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\n");
         this
     }
 

@@ -33,7 +33,8 @@ async fn an_installation_names_its_tasks_and_a_dry_run_its_changes_and_neither_s
 
     let before = operator.versions().await;
     operator.edit("[1, 2, 3]", "[1, 2, 3, 4]");
-    operator.write("values.yaml", "image: localhost/pi:1\ngateway: {replicas: 3}\n");
+    operator
+        .write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\ngateway: {replicas: 3}\n");
     let changes = operator.ok("deploy --dry-run").await;
     assert_has(&changes, &["secret/pi-node-4 would be created", "deployment/pi-gateway would be changed"]);
     assert!(!changes.contains("pi-node-1") && before == operator.versions().await, "{changes}");
@@ -51,12 +52,13 @@ async fn values_that_only_the_release_has_are_named_without_their_content() {
     assert!(!refusal.contains("hidden"), "{refusal}");
     assert_has(&operator.follow(&refusal, "helm get values").await, &["team: hidden"]);
 
-    operator.write("values.yaml", "image: localhost/pi:1\ngateway: {replicas: 3}\n");
+    operator
+        .write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\ngateway: {replicas: 3}\n");
     assert!(!operator.refused("deploy", &["node.podLabels.team"]).await.contains("replicas"));
     assert_has(&operator.ok("deploy --take-over").await, &["+ helm upgrade own "]);
 
     // From now on, the files are the only source, so deleting a line is no mistake.
-    operator.write("values.yaml", "image: localhost/pi:1\n");
+    operator.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\n");
     operator.ok("deploy").await;
 
     operator.ok("pi cluster deploy -f cluster.toml --wait $WAIT --chart $CHART -- --no-hooks --set gateway.replicas=4").await;
@@ -105,7 +107,7 @@ async fn a_release_of_a_gitops_tool_gets_only_its_secrets() {
 
     let render = "helm template pi chart -n $NS --no-hooks -f us-central1/values.yaml -f values.yaml";
     operator.ok(&format!("{render} | kubectl apply -f -")).await;
-    operator.write("values.yaml", "image: localhost/pi:1\nnode: {storage: 1Gi}\n");
+    operator.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\nnode: {storage: 1Gi}\n");
     operator.refused(deploy, &["`node.storage`", "cannot change"]).await;
 
     operator.edit(gitops, "nodes = [1, 2, 3]");
@@ -124,11 +126,11 @@ async fn a_plain_deploy_neither_keeps_a_hold_nor_starts_an_empty_volume_nor_stop
     operator.edit("[1, 2, 3]", "[1, 2, 4]\nremoved = [3]");
     operator.refused("deploy", &["deletes the pods of the nodes [3]", "cannot confirm"]).await;
 
-    operator.write("values.yaml", "image: localhost/pi:1\nhold: [1]\n");
+    operator.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\nhold: [1]\n");
     operator.refused("deploy", &["set `hold`", "Remove that line from values.yaml"]).await;
     operator.refused("deploy --hold 3", &["cannot hold node 3"]).await;
 
-    operator.write("values.yaml", "image: localhost/pi:1\n");
+    operator.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\n");
     let held = operator.ok("deploy --hold 1 || echo exit $?").await;
     assert_has(
         &held,

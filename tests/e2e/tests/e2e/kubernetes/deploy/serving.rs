@@ -51,6 +51,15 @@ async fn a_serving_region_gets_no_conflicting_file_no_hold_and_no_broken_chain()
         operator.refused("deploy", &["clients would refuse user.crt", "intermediate"]).await;
         let complete = operator.ok("cat issuer.crt >>user.crt && deploy --dry-run").await;
         assert_has(&complete, &["secret/pi-gateway-keys would be changed"]);
+
+        // A new clone checks the chain with the committed CAs, and refuses it without them.
+        operator.ok("rm config && deploy --dry-run && mv trusted.crt ~").await;
+        operator.refused("deploy", &["cannot check", "trusted.crt", "--force"]).await;
+        operator.ok("deploy --dry-run --force && mv ~/trusted.crt .").await;
+
+        let for_jobs = format!("{leaf},DNS:pi-gateway.pi.svc");
+        operator.ok(&format!("{new} -subj /CN=leaf -keyout keys/user.key -out user.crt -CA root.crt -CAkey ~/root.key {for_jobs}")).await;
+        operator.refused("deploy", &["which the chart's Jobs dial"]).await;
     })
     .await;
 }
@@ -117,6 +126,26 @@ async fn a_restore_needs_new_ids_the_right_installation_and_a_confirmation() {
             &held,
             &["region/us-central1 saved: ", "nodes = [7, 8, 9]", "pi-node-4-0 is not ready", "exit 3"],
         );
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_brings_back_a_replaced_ca_only_with_force() {
+    in_sandbox(async |sandbox| {
+        let (mut region, operator) = serving_region(sandbox).await;
+        operator.ok("pi --config config cluster backup --output us.pibackup && cp -a keys config ~").await;
+        region.stop(US);
+        operator
+            .ok("for step in add activate retire; do rotate ca $step; done
+                 kubectl apply --server-side -f us-central1/secrets.yaml
+                 rm -r keys && mv ~/keys ~/config .")
+            .await;
+
+        operator.edit("nodes = [1, 2, 3]", "nodes = [4, 5, 6]\nremoved = [1, 2, 3]");
+        let restore = "WAIT=1s restore us.pibackup";
+        operator.refused(&format!("{restore} --yes"), &["keys is outdated", "retired CA", "--force"]).await;
+        assert_has(&operator.ok(&format!("{restore} --dry-run --force")).await, &["would be restored"]);
     })
     .await;
 }

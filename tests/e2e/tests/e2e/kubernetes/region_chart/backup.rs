@@ -61,15 +61,15 @@ async fn the_uploader_gets_its_settings_but_no_credential_key_or_permission() {
 
     let volumes = spec["volumes"].as_array().unwrap().iter().filter(|it| it.get("emptyDir").is_none());
     assert_eq!(Vec::from_iter(volumes.map(|it| &it["secret"]["secretName"])), ["pi-rollout"]);
-    let (take, verify, upload) =
-        (&spec["initContainers"][0], &spec["initContainers"][1], &spec["containers"][0]);
+    let (take, verify, upload) = (&spec["initContainers"][0], &spec["containers"][1], &spec["containers"][0]);
     assert_eq!(names(&take["volumeMounts"]), ["pi-credential", "pi-backup"]);
     assert_eq!(names(&verify["volumeMounts"]), ["pi-backup"]);
     assert_eq!(names(&upload["volumeMounts"]), ["pi-backup", "pi-tmp", "own"]);
 
     for ours in [take, verify] {
-        assert!(ours["image"] == "localhost/pi:1" && ours["env"].is_null() && ours["envFrom"].is_null());
+        assert!(ours["image"] == "localhost/pi:1" && ours["envFrom"].is_null());
     }
+    assert!(names(&take["env"]) == ["CHART_VERIFIES_BACKUP"] && verify["env"].is_null());
     assert_eq!(upload["env"], own["backup"]["upload"]["env"]);
     assert_eq!(upload["envFrom"][0]["secretRef"]["name"], "pi-backup-upload");
 
@@ -81,7 +81,7 @@ async fn the_uploader_gets_its_settings_but_no_credential_key_or_permission() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_are_off_by_default_with_a_warning_and_pause_while_a_node_is_held() {
+async fn backups_are_off_only_on_request_and_pause_while_a_node_is_held() {
     let Some(release) = Release::new().await else { return };
     let upgrade = async |options: &[&str]| {
         release.helm("upgrade", &[&["--no-hooks", "--reset-values"], options].concat()).await.succeeded()
@@ -96,14 +96,18 @@ async fn backups_are_off_by_default_with_a_warning_and_pause_while_a_node_is_hel
     assert_eq!(release.cron_job().await["suspend"], false);
     assert_eq!(release.first_node().await, node, "backups have changed the nodes' pods");
 
-    // The nodes' own schedule needs a directory.
-    for (setting, warns) in [("every_s = 60", true), ("dir = '/backups'", false)] {
-        let file = fs::read_to_string(release.path("cluster.toml")).unwrap();
-        let file = file.replace("nodes = ", &format!("settings.backup.{setting}\nnodes = "));
-        fs::write(release.path("cluster.toml"), file).unwrap();
-        release.generate(&[]).await;
-        assert_eq!(upgrade(&[]).await.contains(WARNING), warns, "{setting}");
+    // The operator must choose, also for a restore, unless the nodes have a schedule of their own.
+    fs::write(release.path("values.yaml"), "image: localhost/pi:1\n").unwrap();
+    for option in ["--set-json=hold=[]", "--set=hold={10}", "--set=backup=null"] {
+        let ran = release.helm("template", &[option]).await;
+        assert!(ran.code != Exit::Success && ran.err.contains("`backup.enabled` is missing"), "{ran:?}");
     }
+
+    let file = fs::read_to_string(release.path("cluster.toml")).unwrap();
+    let file = file.replace("nodes = ", "settings.backup.dir = '/backups'\nnodes = ");
+    fs::write(release.path("cluster.toml"), file).unwrap();
+    release.generate(&[]).await;
+    assert!(!upgrade(&[]).await.contains(WARNING));
 }
 
 /// With `--reuse-values`, a release of an earlier chart lacks the defaults. `null` removes them.
@@ -125,7 +129,6 @@ async fn backups_need_only_an_image_and_a_bucket_even_without_the_charts_default
     let own = render("--set=backup.upload.envFrom=null,backup.upload.command={store}").await.succeeded();
     assert!(own.contains(r#"command: ["store"]"#) && !own.contains("[rclone"), "{own}");
     render("--set=backup.upload.envFrom=null,backup.upload.env[0].name=BUCKET").await.succeeded();
-    assert!(!release.helm("template", &["--set=backup=null"]).await.succeeded().contains("pi-backup"));
 
     for (option, expected) in [
         ("--set=backup.upload=null", "`backup.upload.image` is missing"),

@@ -82,7 +82,7 @@ impl Site {
     async fn apply(&self, template: &str, hold: &str) {
         let values = self.region.path("us-central1/values.yaml").display().to_string();
         let (template, hold) = (format!("-s=templates/{template}"), format!("--set-json=hold=[{hold}]"));
-        let image = format!("--set=image={}", self.image);
+        let image = format!("--set=backup.enabled=false,image={}", self.image);
         let render = ["template", "pi", &chart(), "-n=pi", "-f", &values, &image];
         let rendered =
             self.kube.helm(&[&render[..], &[&template, &hold]].concat()).await.unwrap().succeeded();
@@ -201,14 +201,14 @@ async fn a_node_that_stays_protects_the_region(site: &Site) {
 
     // The leader answers, so this is no recovery, although the pod is not ready.
     site.start_pod(1, "False").await;
-    site.assert_refused("1", &["still works", "no Job would add the nodes [4, 5]"]).await;
+    site.assert_refused("1", &["still works", "remove `hold`"]).await;
 
     // The region is healthy, but seems down.
     site.start_pod(1, "True").await;
     site.region.ok("pi credential disable pi-rollout").await;
-    site.assert_refused("1", &["still works", "no Job would add the nodes [4, 5]"]).await;
+    site.assert_refused("1", &["still works", "remove `hold`"]).await;
     site.generate(&[1], &[2, 3], "").await;
-    site.assert_refused("1", &["nodes [2, 3]", "a node that stays still serves"]).await;
+    site.assert_refused("1", &["still works"]).await;
     site.assert_refused("", &["nodes [2, 3]", "with the chart's value `hold`"]).await;
 
     site.region.ok("pi credential enable pi-rollout").await;
@@ -278,11 +278,8 @@ async fn an_earlier_held_file_is_refused(site: &Site) {
     site.assert_refused("9", &["this namespace runs region eu-west1"]).await;
     site.kubectl("label statefulsets --all --overwrite region=us-central1").await.succeeded();
 
-    // 0.12.0 accepts `hold` without a change of the nodes.
     site.generate(&[6, 7, 8], &[1, 2, 3, 4], "").await;
-    let before = site.deployed().await;
-    site.check("6").await.succeeded();
-    assert_eq!(site.deployed().await, before);
+    site.assert_refused("6", &["still works", "no scheduled backup"]).await;
 }
 
 /// Keeps only node 6, which runs without a majority.

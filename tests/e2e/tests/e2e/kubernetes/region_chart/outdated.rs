@@ -125,7 +125,7 @@ async fn no_earlier_secrets_take_a_ca_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_protect_ca_creates_the_admission_policy() {
+async fn protect_ca_or_a_retired_ca_creates_the_admission_policy() {
     let Some(release) = Release::new().await else { return };
     let served = "--api-versions=admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy";
 
@@ -137,4 +137,14 @@ async fn only_protect_ca_creates_the_admission_policy() {
         assert_eq!(rendered.matches("kind: ValidatingAdmissionPolicy").count(), expected, "{options:?}");
         assert_eq!(rendered.matches("argocd.argoproj.io/sync-options: Prune=false").count(), expected);
     }
+
+    let has_policy = async |option| {
+        release.helm("template", &[option]).await.succeeded().contains("kind: ValidatingAdmissionPolicy")
+    };
+    for step in ["add", "activate", "retire"] {
+        succeed(program("pi-region").args(["rotate", "ca", step, &release.path("cluster.toml"), "--force"]));
+        assert_eq!(has_policy("--kube-version=v1.30.2-eks-1552ad0").await, step == "retire", "{step}");
+    }
+    assert!(!has_policy("--kube-version=1.29.9").await);
+    assert!(!has_policy("--set=protectCa=false").await);
 }

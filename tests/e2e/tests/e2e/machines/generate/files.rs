@@ -52,7 +52,7 @@ async fn a_second_run_changes_no_byte_and_needs_no_ca_key() {
 async fn a_missing_key_is_created_only_for_a_new_cluster_or_region() {
     let cluster = Generated::empty().unwrap();
     cluster.write_file(THREE_NODES).unwrap();
-    assert_refused(&cluster, &[], "run `pi-region generate cluster.toml --new`").await;
+    assert_refused(&cluster, &[], "repeat the command with --new").await;
 
     let cluster = generated(THREE_NODES).await;
     cluster.write_file(&format!("{THREE_NODES}\n[regions.eu]\nnodes.1 = '@4'")).unwrap();

@@ -86,6 +86,17 @@ fn conversion(holds: &str, file: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_new_config_uses_the_committed_cas_unless_they_are_outdated() {
+    let cluster = with_public_certificate().await;
+    sh(&cluster, "rm config; cp leaf.crt user.crt");
+    assert_has(&cluster.generate(&[]).await.unwrap().err, &["clients would refuse user.crt"]);
+
+    sh(&cluster, "rm config; cp root.crt trusted.crt");
+    cluster.generate(&[]).await.unwrap().succeeded();
+    assert!(!fs::read_to_string(cluster.path("config")).unwrap().contains("trusted.crt"));
+}
+
+#[tokio::test]
 async fn joined_files_are_read_completely() {
     let cluster = with_public_certificate().await;
     for join in [
@@ -302,9 +313,10 @@ async fn the_alarm_and_the_metric_cover_the_chain_that_clients_need() {
     // Each step changes the result, which shows that the gateway has loaded the file.
     for (issuers, days) in [
         ("sign middle root -1800 -3", -3),
-        ("sign middle root -1 200; sign root old -1800 -30", 200),
+        ("sign middle root -1 200; sign root old -1800 -30", -30),
         ("sign middle root -1800 -3; sign middle root -1 100", 100),
-        ("sign root old -1 50; cat middle.crt; sign old root -1800 -3", 50),
+        ("sign root old -1 50; cat middle.crt", 50),
+        ("sign root old -1 50; cat middle.crt; sign old root -1800 -3", -3),
         ("sign middle root -1800 2", 2),
     ] {
         sh(&cluster, &format!("(cat leaf.crt; {issuers}) >user.crt"));

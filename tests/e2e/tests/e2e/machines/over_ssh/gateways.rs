@@ -11,11 +11,12 @@ use pi_e2e::{Exit, assert_has};
 use super::{CONFIRMED, back_up, formed, run, write_with_gateways};
 
 const BOTH: [u8; 2] = [GATEWAY, GATEWAY + 1];
-const PUBLIC: &str = "[gateway_settings.tls]\nuser_certificate = 'user.crt'\nuser_key = 'keys/user.key'";
+pub(super) const PUBLIC: &str =
+    "[gateway_settings.tls]\nuser_certificate = 'user.crt'\nuser_key = 'keys/user.key'";
 
 /// Writes `leaf.crt` for both gateways, `chain.crt` with its intermediate, and `other.crt` for
 /// another name. Lets the operator trust their root, which `outdated.crt` lacks.
-async fn create_public_certificate(machines: &Machines) {
+pub(super) async fn create_public_certificate(machines: &Machines) {
     let cluster = &machines.cluster;
     let script = format!(
         "cert() {{ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 300 \"$@\"; }}

@@ -64,11 +64,11 @@ async fn a_forgotten_hold_costs_no_voter() {
     in_sandbox(async |sandbox| {
         let site = Site::new(sandbox).await;
         site.generate(&[1, 2, 4], &[3], "").await;
-        site.assert_refused("1", &["no Job would add the nodes [4]", "remove `hold`"]).await;
+        site.assert_refused("1", &["still works", "remove `hold`"]).await;
 
         // A failed upgrade has already created the new node's StatefulSet.
         site.apply("nodes.yaml", "").await;
-        site.assert_refused("1", &["no Job would add the nodes [4]"]).await;
+        site.assert_refused("1", &["still works"]).await;
         assert_has(&site.check("").await.succeeded(), &["node/3 removed"]);
     })
     .await;
@@ -84,9 +84,9 @@ async fn a_forgotten_hold_hides_no_upgrade_and_a_refusal_spares_the_rollout() {
             site.kubectl("get jobs -o jsonpath={.items[*].metadata.labels.app}").await.succeeded()
         };
 
-        for image in ["localhost/pi:2", "localhost/pi:3"] {
+        for image in ["localhost/pi:1", "localhost/pi:2"] {
             site.image = image;
-            site.assert_refused("1", &["no Job would restart the nodes with the image", image]).await;
+            site.assert_refused("1", &["still works"]).await;
         }
         assert_eq!(jobs(&site).await, "pi-check pi-rollout");
 
@@ -111,10 +111,11 @@ async fn a_restore_of_another_installation_stops_no_working_region() {
         prepare_restore(&site).await;
         site.assert_refused("4", &["none of their seal keys", "check the Kubernetes context"]).await;
 
-        // With a KMS, only the cluster's name can show the difference.
+        // With a KMS, the CAs or the cluster's name show the difference.
         site.kubectl("annotate statefulsets --all secrets.pi/seal-secret- secrets.pi/seal-stages-")
             .await
             .succeeded();
+        site.assert_refused("4", &["none of their CAs", "check the Kubernetes context"]).await;
         site.mount_credential().await;
         site.region.ok("sed -i -E 's/^( *cluster.?[nN]ame:).*/\\1 production/' job/config").await;
         site.assert_refused("4", &[r#"belong to the cluster "production", and the release to "pi""#]).await;

@@ -1,0 +1,119 @@
+//! What an old clone of the cluster file's directory takes from a running cluster: a name of the
+//! gateways, a region, or the scheduled backups. Pi cannot tell that from a deliberate change, so
+//! `pi cluster deploy` needs `--force` for it. `machines::losses` and `kubernetes::losses` find out
+//! what the cluster has.
+//!
+//! **Invariant:** files that repeat what the cluster already has are never refused.
+
+use std::collections::BTreeSet;
+
+use pi_auth::pki::{Description, MONITOR_NAME};
+use pi_cluster_file::layout::{CONFIG, HOSTS, TRUSTED};
+use pi_cluster_file::{Gateway, Region, names};
+use pi_types::terminal::shell_path;
+
+use super::ClusterFile;
+use super::certificates::Verdict;
+use crate::config;
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/keys-and-certificates.md#use-a-public-certificate";
+
+/// The certificates that a gateway has before the change, in PEM.
+pub(crate) struct Present {
+    pub own: String,
+    /// The chain of `tls.user_certificate`. Empty if the gateway has none.
+    pub public: String,
+}
+
+/// The descriptions of what a change would take from the cluster.
+#[derive(Default)]
+pub(crate) struct Losses(BTreeSet<String>);
+
+impl Losses {
+    /// Adds the names for which the gateway's new certificates are not valid.
+    pub(crate) fn add_names(&mut self, file: &ClusterFile<'_>, gateway: &Gateway, present: &Present) {
+        let own = BTreeSet::from_iter(file.cluster.names_of(gateway).into_iter().map(String::from));
+        let public = match file.user_certificate_path(gateway) {
+            // A certificate that lies only on the gateway's machine cannot be compared.
+            Some(_) => Description::first(&file.user_certificate(gateway)).map(|it| it.names),
+            None => Some(own.clone()),
+        };
+
+        let pairs = [("own", &present.own, Some(own)), ("public", &present.public, public)];
+        for (kind, old, new) in pairs {
+            let Some((old, new)) = Description::first(old).zip(new) else { continue };
+            let hosts = old.names.iter().filter(|name| !name.contains("://") && *name != MONITOR_NAME);
+            self.0.extend(names::lost(hosts, &new).map(|lost| {
+                format!("gateway {} would lose {lost} from its {kind} certificate, so no client could connect there", gateway.host)
+            }));
+        }
+    }
+
+    pub(crate) fn add_region(&mut self, name: &str) {
+        self.0.insert(format!("the gateways would lose region {name}, which the cluster file lacks"));
+    }
+
+    pub(crate) fn add_backups(&mut self, region: &Region) {
+        self.0.insert(format!("region {} would no longer take scheduled backups", region.name));
+    }
+
+    /// Fails if there is any loss.
+    pub(crate) fn refuse(self) -> Result {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::local(format!(
+            "{}. Nothing was changed.\n\
+             If your files are from an earlier commit, get the latest ones. To make this change on purpose, repeat \
+             the command with --force",
+            Vec::from_iter(self.0).join(", and ")
+        )))
+    }
+}
+
+impl ClusterFile<'_> {
+    /// The gateway's public chain beside the cluster file, if it differs from the present one.
+    pub(crate) fn changed_public_chain(&self, gateway: &Gateway, present: &Present) -> Option<String> {
+        let chain = self.user_certificate(gateway);
+        (!chain.is_empty() && !Description::all(&chain).eq(Description::all(&present.public)))
+            .then_some(chain)
+    }
+
+    /// Refuses a changed public certificate if `pi` lacks the CAs to check it.
+    pub(crate) fn check_verifiable(&self, gateway: &Gateway, present: &Present, cx: &Context) -> Result {
+        let changed = self.changed_public_chain(gateway, present).zip(self.trusted_cas(cx)?);
+        if !changed
+            .is_some_and(|(chain, cas)| matches!(Verdict::of(&cas, &chain, &[]), Verdict::Unverifiable))
+        {
+            return Ok(());
+        }
+
+        // A preview's configuration is deleted afterwards, and `generate` writes the real one.
+        let config = config::path(cx).ok().filter(|path| !path.starts_with(self.beside(HOSTS)));
+        let trusted = shell_path(&self.beside(TRUSTED));
+        let set = match config.filter(|_| Self::is_configured(cx)) {
+            Some(config) => format!(
+                ", and run `pi --config {} config set-cluster {} --certificate-authority {trusted}`",
+                shell_path(&config),
+                self.cluster.name
+            ),
+            None => format!(", which a new `{CONFIG}` then uses"),
+        };
+        Err(Failure::local(format!(
+            "cannot check whether clients accept the changed {}, because the configuration of `pi` trusts only the \
+             cluster's own CA. Nothing was changed.\n\
+             Write that CA and the certificate's root CA into {trusted}{set} ({GUIDE}). To continue without the \
+             check, add --force",
+            self.user_certificate_path(gateway).unwrap_or_default()
+        )))
+    }
+}
+
+/// Each node's `backup.dir` in the cluster file. An empty one means no backups.
+pub(crate) fn backup_dirs(region: &Region) -> impl Iterator<Item = Option<&str>> {
+    region.nodes.values().map(|node| {
+        [&node.settings, &region.settings].into_iter().find_map(|it| it.get("backup")?.get("dir")?.as_str())
+    })
+}
