@@ -69,7 +69,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/scaling.md", "further machines: see `tests/machines/check.sh`"),
 ];
 
-const ARCHIVE: &str = "docs/reference/members.md";
+const OUTSIDE_CA: &str = "docs/reference/members.md";
 
 /// The password that the tutorial leaves in `regcred`.
 pub const PASSWORD: &str = "new";
@@ -91,15 +91,15 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
             }
             "operating/keys-and-certificates.md" => {
                 follow_twice(&page, reader);
-                // The archive has the single commands, whose CA a later guide uses.
+                // That page has the single commands, whose CA a later guide uses.
                 reader.must_run("mkdir single && cd single");
-                follow_some_twice(ARCHIVE, reader, |step| !checks_a_backup(step));
+                follow_some_twice(OUTSIDE_CA, reader, |step| !checks_a_backup(step));
                 reader.must_run("mkdir -p ~/keys && cp -a ca ~/keys/");
             }
             "operating/backups.md" => {
                 follow_twice(&page, reader);
                 // The archive checks the backup that the guide has taken.
-                follow_some_twice(ARCHIVE, reader, checks_a_backup);
+                follow_some_twice(OUTSIDE_CA, reader, checks_a_backup);
                 follow_twice("docs/reference/machines.md", reader);
             }
             "rotating.md" => {
