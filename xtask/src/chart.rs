@@ -12,8 +12,8 @@ const HELM_3: &str = "--helm3";
 /// The series that begins with the previous release.
 const PREVIOUS: &str = "previous";
 /// The arguments of each series of a full run. Each has a cluster of its own.
-const FULL_RUN: [&[&str]; 6] =
-    [&["install"], &["argo"], &[HELM_3, "trial"], &["kms"], &["plain"], &[PREVIOUS]];
+const FULL_RUN: [&[&str]; 7] =
+    [&["install"], &["argo"], &[HELM_3, "trial"], &["kms"], &["company"], &["plain"], &[PREVIOUS]];
 
 /// Builds everything and runs `pi-chart`. Without arguments, it runs every series of stages.
 ///

@@ -26,7 +26,7 @@ const POD_RANGE: &str = "10.89.0.0/16";
 
 /// Without the node's lifecycle controller, a busy machine does not make the node unready.
 const WORKLOAD_CONTROLLERS: &str = "deployment,replicaset,statefulset,job,cronjob,ttl-after-finished,\
-     disruption,garbagecollector,endpointslice,persistentvolume-binder,pvc-protection,pv-protection";
+     disruption,garbagecollector,endpointslice,persistentvolume-binder,pvc-protection,pv-protection,resourcequota";
 
 /// Where Debian and other distributions install the CNI plugins.
 const CNI_PLUGINS: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];

@@ -31,7 +31,7 @@ pub async fn prepare(site: &mut Site<'_>) -> Result<()> {
 
 /// Follows the guide up to the first backup, unless an earlier stage has.
 pub async fn turn_on(site: &mut Site<'_>) -> Result<()> {
-    if site.values.get("backup").is_some() {
+    if site.values["backup"]["enabled"] == true {
         return Ok(());
     }
 

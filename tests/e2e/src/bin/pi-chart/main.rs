@@ -13,6 +13,7 @@ mod background;
 mod backups;
 mod bucket;
 mod by_hand;
+mod company;
 mod failures;
 mod gitops;
 mod guide;

@@ -30,7 +30,7 @@ pub async fn upgrade(site: &mut Site<'_>) -> Result<()> {
 
     // The values name no upload command, and the old chart has no default for it.
     backups::prepare(site).await?;
-    let backup = site.values.as_object_mut().and_then(|values| values.remove("backup"));
+    let backup = std::mem::replace(&mut site.values["backup"], json!({"enabled": false}));
     site.write("backup.yaml", &json!({"backup": backup}).to_string())?;
     site.run(&format!("{REUSE_VALUES} {chart:?} -f backup.yaml")).await?;
     let name = backups::run_now(site).await?;

@@ -57,6 +57,8 @@ pub struct Site<'a> {
     pub argo: Option<Argo>,
     /// The KMS plugin of all nodes, if the region has no key file.
     pub kms: Option<FakePlugin>,
+    /// The operator's login to Kubernetes.
+    pub kubeconfig: PathBuf,
     /// The installed packages, as below `/usr`.
     prefix: tempfile::TempDir,
     dir: tempfile::TempDir,
@@ -80,6 +82,7 @@ impl<'a> Site<'a> {
         let small = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
         let values = json!({
             "imagePullPolicy": "Never",
+            "backup": {"enabled": false},
             "node": {"ownMachine": false, "resources": small},
             "gateway": {"replicas": 1, "service": {"type": "ClusterIP"}, "resources": small},
         });
@@ -93,6 +96,7 @@ impl<'a> Site<'a> {
             bucket,
             argo: None,
             kms: None,
+            kubeconfig: cluster.control_plane.kubeconfig(),
             prefix: tempfile::tempdir()?,
             dir,
             nodes,
@@ -141,8 +145,8 @@ impl<'a> Site<'a> {
 
     /// Makes a namespace refuse pods above the PodSecurity level `restricted`.
     pub async fn restrict_namespace(&self, name: &str) -> Result<()> {
-        let label = "pod-security.kubernetes.io/enforce=restricted";
-        self.output(&format!("kubectl label namespace {name} {label}")).await.map(drop)
+        let patch = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
+        self.cluster.control_plane.patch(&format!("/api/v1/namespaces/{name}"), &patch).await.map(drop)
     }
 
     /// Takes `hold` out of the values.
@@ -180,9 +184,14 @@ impl<'a> Site<'a> {
         self.write("values.yaml", &self.values.to_string())
     }
 
-    /// Writes a file in the operator's directory, which is also the home directory.
+    /// A file in the operator's directory, which is also the home directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Writes a file in that directory.
     pub fn write(&self, name: &str, text: &str) -> Result<()> {
-        Ok(fs::write(self.dir.path().join(name), text)?)
+        Ok(fs::write(self.path(name), text)?)
     }
 
     /// Saves the files, and runs a block of the guides.
@@ -273,7 +282,7 @@ impl<'a> Site<'a> {
         Ok([
             ("PATH", path.join(":")),
             ("HOME", text(self.dir.path())),
-            ("KUBECONFIG", text(&self.cluster.control_plane.kubeconfig())),
+            ("KUBECONFIG", text(&self.kubeconfig)),
             ("PI_CONFIG", text(&self.dir.path().join("config"))),
             ("CHART", text(&self.chart())),
         ])
@@ -363,7 +372,8 @@ impl<'a> Site<'a> {
         let commands = "set +e; kubectl get pods,jobs,pvc -A; kubectl events -A --types=Warning | tail -20
             for NS in pi pi-eu; do kubectl -n $NS logs -l app --all-containers --prefix --tail=4; done
             pi cluster status --all-regions; true";
-        self.output(commands).await.unwrap_or_else(|error| error.to_string())
+        let as_admin = format!("export KUBECONFIG={:?}; {commands}", self.cluster.control_plane.kubeconfig());
+        self.output(&as_admin).await.unwrap_or_else(|error| error.to_string())
     }
 
     /// Lets a person use the cluster, until the file `env` is deleted.

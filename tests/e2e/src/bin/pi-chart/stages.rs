@@ -7,10 +7,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::site::{DEPLOY, Site};
-use crate::{backups, by_hand, failures, gitops, guide, keys, kills, kms, previous, regions, restores};
+use crate::{
+    backups, by_hand, company, failures, gitops, guide, keys, kills, kms, previous, regions, restores,
+};
 
 /// The stages that share a cluster, in the order of a full run. The first one installs the region.
-pub const SERIES: [&[&str]; 6] = [
+pub const SERIES: [&[&str]; 7] = [
     &[
         "install",
         "upgrade",
@@ -56,6 +58,7 @@ pub const SERIES: [&[&str]; 6] = [
     ],
     &["trial", "killed", "abandoned", "atomic", "refused", "resumed"],
     &["kms", "evict", "rewind"],
+    &["company", "hopeless", "rewind"],
     &["plain"],
     &["previous"],
 ];
@@ -130,6 +133,7 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
         "back" => keys::take_a_step_back(site).await,
         "seal" => keys::rotate_the_seal_key(site).await,
         "evict" => kms::evict_while_the_kms_refuses(site).await,
+        "hopeless" => company::try_hopeless_restores(site).await,
         "restart" => gitops::restart_the_nodes(site).await,
         "replace" => gitops::replace_a_node(site).await,
         "policy" => gitops::keep_the_policy(site).await,
@@ -162,6 +166,7 @@ async fn install(name: &str, site: &mut Site<'_>) -> Result<()> {
         "argo" => gitops::install(site).await?,
         "trial" => install_a_trial(site).await?,
         "kms" => kms::install(site).await?,
+        "company" => company::install(site).await?,
         "plain" => by_hand::install(site).await?,
         _ => drop(site.follow("Install", "--new").await?),
     }
