@@ -11,8 +11,11 @@
 //! | `release` | one region's release: what its namespace has, and who applies the chart |
 //! | `checks`, `keys`, `losses` | what the commands refuse before they change anything |
 //! | `backups` | whether a region has scheduled backups |
+//! | `admission` | ask Kubernetes whether it will accept a change |
+//! | `survivor` | whether a hold may end |
 //! | `plan` | what `deploy` will change in one region |
 //! | `upgrade`, `hold`, `progress` | wait for Helm, for held pods, and for the rollout |
+//! | `causes` | why a pod does not run |
 //! | `interrupt` | end cleanly at a signal |
 //! | `kubectl`, `chart`, `helm`, `objects` | run kubectl and Helm, and read what they print |
 //!
@@ -21,7 +24,9 @@
 //! - They never run Git, delete no volume and no key, and never form a region.
 //! - No key reaches a command line, Helm or the output.
 
+mod admission;
 mod backups;
+mod causes;
 mod chart;
 mod checks;
 pub(crate) mod deploy;
@@ -37,6 +42,7 @@ mod plan;
 mod progress;
 mod release;
 pub(crate) mod restore;
+mod survivor;
 mod upgrade;
 
 use crate::failure::Failure;

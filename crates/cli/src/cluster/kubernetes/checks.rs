@@ -93,7 +93,7 @@ impl Release<'_> {
             )));
         }
         if request.overrides.hold.is_none() {
-            self.check_may_end_hold(&checked.rendered).await?;
+            self.check_values_hold_nothing(&checked.rendered)?;
         }
         self.check_rules_of_hook(&checked)?;
         self.warn_of_missing_upload_key(&checked.rendered, cx).await;

@@ -16,14 +16,13 @@ use futures::future::try_join_all;
 
 use super::chart::Overrides;
 use super::helm::Helm;
-use super::kubectl::NODE_CONFIG;
 use super::plan::Plan;
 use super::release::{Applier, Release};
 use super::{GUIDES, interrupt, place};
 use crate::cluster::file::{ClusterFile, record};
 use crate::cluster::generator::{self, Generator};
 use crate::cluster::options::DeployArgs;
-use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES, pod_name};
+use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -60,7 +59,14 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
             hold(&plans[0], &BTreeSet::from_iter(args.hold.iter().copied()), cx).await
         }
     };
-    let outcome = interrupt::until_interrupted(steps, async || interrupt::interrupted()).await;
+    let stop_hooks = async || {
+        let mut failure = interrupt::interrupted();
+        for plan in &plans {
+            failure = plan.release.stop_hook(failure).await;
+        }
+        failure
+    };
+    let outcome = interrupt::until_interrupted(steps, stop_hooks).await;
 
     // A repeated run finds the objects already changed, so a failed one must name these tasks too.
     let mut tasks = Vec::from_iter(plans.iter().flat_map(Plan::dns_tasks));
@@ -132,17 +138,7 @@ async fn hold(plan: &Plan<'_>, ids: &BTreeSet<u64>, cx: &Context) -> Result<Vec<
     let release = &plan.release;
     plan.prepare(cx).await?;
     release.hold(ids, &plan.checked.rendered, cx).await?;
-
-    let pod = pod_name(*ids.first().expect("a node is held"));
-    let recover = format!("exec {pod} -- pi-region recover --config {NODE_CONFIG}");
-    let edit = match release.applier {
-        Applier::Helm(_) => "Start",
-        Applier::GitOps => "Remove the line `hold`, and start",
-    };
-    Ok(vec![
-        format!("For a recovery, see what it would lose: {}", release.kubectl.advice(&recover)),
-        format!("{edit} the region: {}", release.deploy("")),
-    ])
+    Ok(release.steps_after_hold(ids))
 }
 
 impl Plan<'_> {
@@ -178,6 +174,7 @@ impl Plan<'_> {
         // The Job of a new region waits until that is formed.
         let name = &release.region.name;
         if !release.is_formed() {
+            release.watch_installation(cx).await?;
             cx.line(format!("region/{name} installed"));
             return Ok(());
         }

@@ -53,11 +53,13 @@ pub(super) struct Helm {
     further: Vec<OsString>,
     /// What [`Self::try_upgrade`] has found, which the checks call before any upgrade.
     is_server_side: Cell<bool>,
+    /// Whether an upgrade of this command may have left a hook that has not ended.
+    pub may_have_hook: Cell<bool>,
 }
 
 impl Helm {
     pub(super) fn new(further: &[OsString]) -> Self {
-        Self { further: further.to_vec(), is_server_side: Cell::new(false) }
+        Self { further: further.to_vec(), is_server_side: Cell::new(false), may_have_hook: Cell::new(false) }
     }
 
     /// Helm waits only for the hook, so that a slow rollout leaves no failed revision.

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::GUIDES;
 use super::chart::Overrides;
 use super::objects::{Objects, POD, STATEFUL_SET};
 use super::progress::Look;
@@ -33,8 +32,8 @@ impl Release<'_> {
         )))
     }
 
-    /// Refuses a plain `deploy` that would keep a hold, or end one whose volume is still empty.
-    pub(super) async fn check_may_end_hold(&self, rendered: &Objects) -> Result {
+    /// Refuses a plain `deploy` that would keep a hold.
+    pub(super) fn check_values_hold_nothing(&self, rendered: &Objects) -> Result {
         if !rendered.held_nodes().is_empty() {
             return Err(Failure::local(format!(
                 "the values of region {} set `hold`, with which no Job changes the nodes. Nothing was changed. \
@@ -43,31 +42,7 @@ impl Release<'_> {
                 self.chart.values_files()
             )));
         }
-
-        let held = self.objects.held_nodes();
-        if held.is_empty() || self.serves() {
-            return Ok(());
-        }
-        let pods = self.objects.of_nodes(POD);
-        let staying = held.iter().filter(|id| self.region.nodes.contains_key(id));
-        for pod in staying.filter_map(|id| pods.get(id)) {
-            if self.kubectl.describe_node(pod).await.is_ok_and(|node| node.has_joined) {
-                return Ok(());
-            }
-        }
-
-        Err(Failure::local(format!(
-            "the nodes {:?} are held in {}, and none of them both reports data and is in `nodes`. The region would \
-             start without its data, so nothing was changed.\n\
-             To finish a restore: `pi cluster restore -f {} -r {} BACKUP`. To abandon it: \
-             {GUIDES}/backups.md#abandon-a-restore-in-kubernetes\n\
-             For a recovery, hold a node that has its data: {}",
-            Vec::from_iter(held),
-            self.kubectl,
-            self.file.quoted_path(),
-            self.region.name,
-            self.deploy(" --hold ID")
-        )))
+        Ok(())
     }
 
     /// Holds these nodes, and stops those that are not in the cluster file's `nodes`. Returns when
@@ -86,12 +61,12 @@ impl Release<'_> {
         // keeps.
         self.apply_secrets(cx).await?;
 
-        let mut notes = RetryDeadline::new(self.file.wait);
-        self.wait(async |objects| {
+        let (mut notes, mut reached) = (RetryDeadline::new(self.file.wait), BTreeSet::new());
+        self.wait(cx, async |objects| {
             self.restart_outdated_pods(objects, cx).await?;
             let Some(cause) = self.missing_for_hold(ids, objects) else { return Ok(Look::Done) };
             notes.note(format!("waiting: {cause}"), cx);
-            Ok(Look::Waiting(cause))
+            Ok(if reached.insert(cause.clone()) { Look::Progress } else { Look::Waiting(cause) })
         })
         .await?;
 
@@ -102,15 +77,16 @@ impl Release<'_> {
     /// Asks the operator for a commit, and waits until the StatefulSets are those of `rendered`.
     /// `edit` says what to do with the values.
     pub(super) async fn wait_for_commit(&self, edit: &str, rendered: &Objects, cx: &Context) -> Result {
+        let own = if self.file.all_regions.len() > 1 { ", in a file that only this region uses" } else { "" };
         let request = format!(
-            "{edit} {}. Commit and push that with {} and {}",
+            "{edit} {}{own}. Commit and push that with {} and {}",
             self.chart.values_files(),
             self.file.path.display(),
             self.chart.generated_values(&self.file.beside("")).display()
         );
 
         let mut notes = RetryDeadline::new(self.file.wait);
-        self.wait(async |objects| {
+        self.wait(cx, async |objects| {
             if outline(objects) == outline(rendered) {
                 return Ok(Look::Done);
             }

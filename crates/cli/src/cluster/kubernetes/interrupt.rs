@@ -26,7 +26,9 @@ pub(super) async fn until_interrupted<T>(
     }
     Err(tokio::select! {
         failure = clean_up() => failure,
-        _ = interrupt.recv() => interrupted(),
+        _ = interrupt.recv() => Failure::local(
+            "interrupted again, so the chart's hook may still act, and stop nodes. To finish, run the same command again",
+        ),
     })
 }
 

@@ -102,7 +102,6 @@ impl Kubectl {
     }
 
     /// Like [`Self::run`], with this standard input.
-    #[expect(dead_code, reason = "no check sends objects yet")]
     pub(super) async fn run_with_input(&self, words: &[&str], input: &[u8]) -> Result<String> {
         Ok(program::run_with_input(&mut self.command(words), input, CALL_TIMEOUT, &self.cx).await?.out)
     }

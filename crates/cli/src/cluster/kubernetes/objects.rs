@@ -8,13 +8,16 @@ use serde_json::Value;
 use serde_saphyr::NonFiniteFloatPolicy;
 
 use crate::cluster::workload::{
-    image, is_held, is_observed, is_ready, is_terminating, items, label, name_of, pod_spec, serves, text,
+    image, is_held, is_observed, is_ready, label, name_of, pod_spec, serves, text,
 };
 use crate::failure::{Failure, Result};
 
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
+pub(super) const DEPLOYMENT: &str = "Deployment";
 pub(super) const JOB: &str = "Job";
 pub(super) const POD: &str = "Pod";
+pub(super) const SECRET: &str = "Secret";
+pub(super) const SERVICE: &str = "Service";
 pub(super) const STATEFUL_SET: &str = "StatefulSet";
 
 /// The values of the label `app`.
@@ -55,7 +58,11 @@ impl Objects {
     /// they may be Secrets.
     pub(super) fn parse(yaml: &str, source: &str) -> Result<Self> {
         // Helm leaves a commit id such as 12e4567 unquoted, which would be too large a number.
-        let options = serde_saphyr::options! { non_finite_float_policy: NonFiniteFloatPolicy::AsString };
+        // Kubernetes reads a file mode such as 0440 as octal.
+        let options = serde_saphyr::options! {
+            non_finite_float_policy: NonFiniteFloatPolicy::AsString,
+            legacy_octal_numbers: true,
+        };
         let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(yaml, options)
             .map_err(|_| Failure::local(format!("{source} is not valid YAML")))?;
         Ok(Self(documents.into_iter().filter(Value::is_object).collect()))
@@ -78,7 +85,7 @@ impl Objects {
 
     /// The objects of a kind of which each node has one, by the node's id.
     pub(super) fn of_nodes(&self, kind: &str) -> BTreeMap<u64, &Value> {
-        let with_id = |object| Some((label(object, Kubernetes::NODE_LABEL)?.parse().ok()?, object));
+        let with_id = |object| Some((node_of(object)?, object));
         self.of_kind(kind).filter_map(with_id).collect()
     }
 
@@ -100,7 +107,7 @@ impl Objects {
 
     /// The gateways' Deployment.
     pub(super) fn gateways(&self) -> Option<&Value> {
-        self.named("Deployment", GATEWAY)
+        self.named(DEPLOYMENT, GATEWAY)
     }
 
     /// Whether all gateways run their latest template, and are available.
@@ -141,43 +148,9 @@ impl Objects {
         changes.extend(deleted.map(|old| change(old, Action::Deleted)));
         changes
     }
-
-    /// One line for each pod of these apps that does not run, with the cause.
-    pub(super) fn troubles(&self, apps: &[&str]) -> String {
-        let pods = apps.iter().flat_map(|app| self.of_app(POD, app));
-        pods.filter_map(|pod| Some(format!("\n- pod/{} {}", name_of(pod), trouble(pod)?))).collect()
-    }
 }
 
-/// Why a pod is not ready. `None` if it is, or if it has succeeded.
-pub(super) fn trouble(pod: &Value) -> Option<String> {
-    let status = &pod["status"];
-    if is_terminating(pod) {
-        return Some("is terminating".to_owned());
-    }
-    if is_ready(pod) || status["phase"] == "Succeeded" {
-        return None;
-    }
-
-    let unscheduled =
-        items(&status["conditions"]).find(|it| it["type"] == "PodScheduled" && it["status"] == "False");
-    if let Some(condition) = unscheduled {
-        return Some(format!("has no machine: {}", text(&condition["message"])));
-    }
-
-    for container in items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"])) {
-        let waiting = &container["state"]["waiting"];
-        let failed = [&container["state"], &container["lastState"]].map(|state| &state["terminated"]);
-        let failed = failed.into_iter().find(|end| end["exitCode"].as_i64().is_some_and(|code| code != 0));
-
-        // The chart lets Kubernetes keep the end of a failed container's log as its message.
-        if let Some(end) = failed.filter(|_| container["ready"] != true) {
-            return Some(format!("has failed ({}): {}", text(&end["reason"]), text(&end["message"]).trim()));
-        }
-        if waiting.is_object() {
-            let cause = format!("{} {}", text(&waiting["reason"]), text(&waiting["message"]));
-            return Some(format!("has not started: {}", cause.trim()));
-        }
-    }
-    Some(format!("is {}, and not ready", text(&status["phase"])))
+/// The id of the node that an object belongs to.
+pub(super) fn node_of(object: &Value) -> Option<u64> {
+    label(object, Kubernetes::NODE_LABEL)?.parse().ok()
 }

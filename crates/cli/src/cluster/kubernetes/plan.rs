@@ -10,7 +10,7 @@ use super::checks::{Checked, EarlierKeys, Request};
 use super::kubectl::Kubectl;
 use super::objects::{Change, JOB, Objects, STATEFUL_SET};
 use super::release::{self, Release};
-use super::{GUIDES, keys};
+use super::{GUIDES, admission, keys};
 use crate::cluster::file::{ClusterFile, issuers, versions};
 use crate::cluster::options::DeployArgs;
 use crate::cluster::preview::Preview;
@@ -56,6 +56,9 @@ impl<'a> Plan<'a> {
             is_forced: args.force,
         };
         let checked = release.check(&request, cx).await?;
+        if args.hold.is_empty() && !args.force {
+            release.check_may_end_hold(cx).await?;
+        }
         let operator = release::operator_context(file, preview, cx);
         if !args.force {
             release.check_losses(&checked.rendered, operator.as_ref().unwrap_or(cx)).await?;
@@ -69,7 +72,20 @@ impl<'a> Plan<'a> {
             cx.warn(&format!("the file was not compared with region {}: {cause}", region.name));
         }
         let secrets = keys::changed_secrets(&release.kubectl, region, preview.dir()).await?;
-        Ok(Self { release, checked, secrets })
+        let this = Self { release, checked, secrets };
+        this.check_obstacles(args, cx).await?;
+        Ok(this)
+    }
+
+    /// Refuses a change that Kubernetes would not accept. A renewal goes on, because the servers
+    /// load their Secrets even if the upgrade then fails.
+    async fn check_obstacles(&self, args: &DeployArgs, cx: &Context) -> Result {
+        let change = admission::Change { held: None, wanted: &self.checked.rendered, secrets: &self.secrets };
+        let answers = self.release.ask_kubernetes(&change, cx).await;
+
+        let is_renewal =
+            !self.secrets.is_empty() && !answers.changes_pods && self.changed_objects().is_empty();
+        self.release.refuse_obstacles(&answers.obstacles, args.force || is_renewal, cx)
     }
 
     /// `--dry-run`: prints what would change.

@@ -1,12 +1,13 @@
-//! Follows a rollout: shows the log of the chart's Job until that succeeds, and waits for the
-//! gateways. Both continue without this command.
+//! Waits for Kubernetes, and shows why a pod does not run as soon as that is known. It follows the
+//! chart's rollout Job and the gateways, which both continue without this command.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::objects::{GATEWAY, JOB, NODE, Objects, POD, ROLLOUT};
+use super::causes::{self, Cause, Kind};
+use super::objects::{GATEWAY, JOB, Objects, POD, ROLLOUT};
 use super::release::Release;
 use crate::cluster::wait::RetryDeadline;
 use crate::cluster::workload::{has_condition, label, name_of};
@@ -14,7 +15,13 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 /// Added to the pause of [`RetryDeadline`], because each look starts kubectl.
-const LOOK_EVERY: Duration = Duration::from_millis(1500);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(1500);
+/// How long an obstacle must last until it is shown. A new pod always waits briefly for its claim.
+const STUCK_FOR: Duration = Duration::from_secs(3);
+/// How long a pod may be pending without a known obstacle, until it is named.
+const PENDING_FOR: Duration = Duration::from_secs(10);
+/// How long a first installation waits for its pods to start.
+const INSTALL_WAIT: Duration = Duration::from_secs(20);
 
 /// The result of one look at the namespace.
 pub(super) enum Look {
@@ -23,6 +30,21 @@ pub(super) enum Look {
     Progress,
     /// Has what the command waits for.
     Waiting(String),
+}
+
+/// What one wait has seen of the pods that do not run.
+#[derive(Default)]
+pub(super) struct Causes {
+    present: Vec<Cause>,
+    first_seen: BTreeMap<Cause, Instant>,
+    shown: BTreeSet<Cause>,
+}
+
+impl Causes {
+    /// One line for each present cause, each after a line break.
+    pub(super) fn list(&self) -> String {
+        self.present.iter().flat_map(|cause| ["\n- ".to_owned(), cause.to_string()]).collect()
+    }
 }
 
 /// The lines that a Job has logged.
@@ -35,30 +57,94 @@ struct Log {
 impl Release<'_> {
     /// Passes the namespace's objects to `look` until it is done. Fails after `--wait` without
     /// progress, with the state of each pod that does not run.
-    pub(super) async fn wait(&self, mut look: impl AsyncFnMut(&Objects) -> Result<Look>) -> Result {
-        let mut retry = RetryDeadline::new(self.file.wait);
+    pub(super) async fn wait(
+        &self,
+        cx: &Context,
+        mut look: impl AsyncFnMut(&Objects) -> Result<Look>,
+    ) -> Result {
+        let (mut retry, mut causes) = (RetryDeadline::new(self.file.wait), Causes::default());
         loop {
             match self.kubectl.objects().await {
                 Ok(objects) => match look(&objects).await? {
                     Look::Done => return Ok(()),
                     Look::Progress => retry.restart(),
-                    Look::Waiting(cause) => {
-                        let pods = objects.troubles(&[ROLLOUT, NODE, GATEWAY]);
-                        retry.pause(&format!("{}{pods}", self.labelled(&cause))).await?;
+                    Look::Waiting(what) => {
+                        self.show_causes(&objects, &mut causes, cx).await;
+                        retry.pause(&format!("{}{}", self.labelled(&what), causes.list())).await?;
                     }
                 },
                 // The API server may be restarting.
-                Err(failure) => retry.pause(&self.failed("list the pods", &failure).to_string()).await?,
+                Err(failure) => {
+                    let cause = self.failed("list the pods", &failure).to_string();
+                    retry.note(format!("waiting: {cause}"), cx);
+                    retry.pause(&cause).await?;
+                }
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// Finds out why pods do not run, and prints the causes that are new.
+    pub(super) async fn show_causes(&self, objects: &Objects, causes: &mut Causes, cx: &Context) {
+        let mut warnings = Vec::new();
+        if causes::needs_events(objects) {
+            warnings =
+                self.kubectl.get(&["events", "--field-selector=type=Warning"]).await.unwrap_or_default();
+        }
+
+        causes.present = causes::find(objects, &warnings);
+        for cause in &causes.present {
+            let since = causes.first_seen.entry(cause.clone()).or_insert_with(Instant::now);
+            let is_notable = match cause.kind {
+                Kind::Refused => true,
+                Kind::Stuck => since.elapsed() >= STUCK_FOR,
+                Kind::Pending => since.elapsed() >= PENDING_FOR,
+                Kind::Unready => false,
+            };
+            if is_notable && causes.shown.insert(cause.clone()) {
+                cx.note(&self.labelled(&format!("waiting: {cause}")));
+            }
+        }
+    }
+
+    /// Waits briefly for the pods of a region that is not formed yet, and so cannot get ready.
+    /// Fails if Kubernetes refuses one, or cannot pull its image.
+    pub(super) async fn watch_installation(&self, cx: &Context) -> Result {
+        let (until, mut causes) = (Instant::now() + INSTALL_WAIT.min(self.file.wait), Causes::default());
+        loop {
+            let objects = self.kubectl.objects().await.map_err(|it| self.failed("list the pods", &it))?;
+            self.show_causes(&objects, &mut causes, cx).await;
+            causes.present.retain(|cause| cause.kind != Kind::Unready);
+
+            let have_started = causes.present.is_empty() && !objects.of_app(POD, GATEWAY).is_empty();
+            let left = until.saturating_duration_since(Instant::now());
+            if have_started || left.is_zero() {
+                break;
+            }
+            tokio::time::sleep(LOOK_EVERY.min(left)).await;
+        }
+
+        let (name, list) = (&self.region.name, causes.list());
+        if causes.present.iter().any(|cause| cause.kind == Kind::Refused) {
+            return Err(Failure::local(format!(
+                "region {name} is installed, but its pods cannot start:{list}\nRemove the cause, and run {}",
+                self.deploy("")
+            )));
+        }
+        if !list.is_empty() {
+            let get = self.kubectl.advice("get pods");
+            cx.note(&format!(
+                "note: not all pods of region {name} have started yet. To see them: {get}{list}"
+            ));
+        }
+        Ok(())
     }
 
     /// Shows the log of a rollout Job until it has succeeded. Without a name, that is the newest
     /// Job.
     pub(super) async fn follow_job(&self, name: Option<&str>, cx: &Context) -> Result {
         let mut log = Log::default();
-        self.wait(async |objects| {
+        self.wait(cx, async |objects| {
             let jobs = objects.of_app(JOB, ROLLOUT);
             let job = match name {
                 Some(name) => objects.named(JOB, name).ok_or_else(|| replaced(name))?,
@@ -84,8 +170,8 @@ impl Release<'_> {
         .await
     }
 
-    /// Shows the lines that the Job has not logged before, and returns whether there were any. A
-    /// repeated line is no progress: the Job may alternate between two causes of its wait.
+    /// Shows the lines that the Job has not logged before, and returns whether one reports
+    /// progress. A cause of the Job's wait does not, even if its text changes.
     async fn show_log(&self, job: &Value, objects: &Objects, log: &mut Log, cx: &Context) -> bool {
         let pods = objects.of_app(POD, ROLLOUT);
         let Some(pod) = pods.iter().rfind(|pod| label(pod, "job-name") == Some(name_of(job))) else {
@@ -94,20 +180,21 @@ impl Release<'_> {
         // A pod that has not started has no log.
         let text = self.kubectl.run(&["logs", name_of(pod), "-c", "rollout"]).await.unwrap_or_default();
 
-        let shown_before = log.shown.len();
+        let mut has_progress = false;
         for line in text.lines() {
             if log.shown.insert(line.to_owned()) {
                 cx.show(&self.labelled(line));
+                has_progress |= !line.starts_with("waiting: ");
             }
             log.last = Some(line.to_owned());
         }
-        log.shown.len() > shown_before
+        has_progress
     }
 
     /// Waits until all gateways have their latest template, and are available.
     pub(super) async fn wait_for_gateways(&self, cx: &Context) -> Result {
         let mut most_updated = None;
-        self.wait(async |objects| {
+        self.wait(cx, async |objects| {
             if objects.are_gateways_done() {
                 return Ok(Look::Done);
             }

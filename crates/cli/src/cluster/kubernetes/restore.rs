@@ -2,7 +2,8 @@
 //! region's nodes new ids in the cluster file, and lists the old ids in `removed`. The new node
 //! with the lowest id, the *first node*, gets the backup. The steps are:
 //!
-//! 1. Run the checks of `deploy`, show the consequences, and ask to confirm.
+//! 1. Run the checks of `deploy`, and look for `obstacles` to the later steps. Show the
+//!    consequences, and ask to confirm.
 //! 2. Generate, and save a backup of the old region if it answers. Make the later revocations in a
 //!    copy of the backup (`revocations`).
 //! 3. Hold the first node. The chart's hook stops the old nodes, and keeps their volumes.
@@ -12,24 +13,23 @@
 //!
 //! A repeated command starts over unless step 4 has finished, which [`restore::stage`] decides.
 //! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones
-//! run.
-//!
-//! **Invariant:** step 4 never overwrites data, and never creates a second restored node. It first
-//! asks the pods of all new nodes, and restores only if none of them reports data.
+//! run. Every failure of the steps 2 to 5 says whether the region is down (`outage`).
+
+mod data;
+mod obstacles;
+mod outage;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::fs::File;
 
-use futures::future::join_all;
 use pi_cluster_file::Kubernetes;
 use pi_cluster_file::restore::{self, Answer, Backup, Edit, Evidence, InstalledNode, Stage};
 use pi_types::terminal::shell_path;
 
+use self::data::Reports;
 use super::chart::Overrides;
 use super::checks::{Checked, EarlierKeys, Request};
-use super::kubectl::NODE_CONFIG;
-use super::objects::{CLAIM, Objects, POD};
+use super::objects::{CLAIM, Objects};
 use super::progress::Look;
 use super::release::{Applier, Release};
 use super::{GUIDES, interrupt, place};
@@ -42,7 +42,7 @@ use crate::cluster::restore::advice::{Advice, Knowledge};
 use crate::cluster::restore::consequences::Consequences;
 use crate::cluster::restore::damage::Damage;
 use crate::cluster::restore::revocations::{OldRegion, Revocations, check_forced};
-use crate::cluster::restore::{RESTORE_FACTOR, generate_options, goes_on, read_backup, seed, undo};
+use crate::cluster::restore::{generate_options, goes_on, read_backup, seed, undo};
 use crate::cluster::workload::pod_name;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -105,7 +105,10 @@ impl Restore<'_> {
     /// Decides how far an earlier run has come.
     async fn find_stage(&self, cx: &Context) -> Result<Stage> {
         let Release { file, region, objects, .. } = &self.release;
-        let mut nodes = self.ask_nodes(objects).await;
+        let Reports { mut nodes, silent } = self.ask_nodes(objects).await;
+        for cause in silent {
+            cx.warn(&cause);
+        }
 
         // If the file's ids are new, a first node that does not answer may be restarting with the
         // restored data. A held one is asked again before step 4.
@@ -146,20 +149,6 @@ impl Restore<'_> {
         Ok(!found.is_empty())
     }
 
-    /// What the pods of the file's nodes report, as far as they answer.
-    async fn ask_nodes(&self, objects: &Objects) -> Vec<InstalledNode> {
-        let mut pods = objects.of_nodes(POD);
-        pods.retain(|id, _| self.release.region.nodes.contains_key(id));
-        let answers = join_all(pods.values().map(|pod| self.release.kubectl.describe_node(pod))).await;
-
-        // A pod reports no CAs, but the namespace's Secrets have shown that it is this cluster's.
-        answers
-            .into_iter()
-            .flatten()
-            .map(|node| InstalledNode { cas: self.backup.cas.clone(), ..node })
-            .collect()
-    }
-
     /// Like [`Self::ask_nodes`], once the first node is among them.
     async fn wait_for_first_node(&self, cx: &Context) -> Result<Vec<InstalledNode>> {
         let region = self.release.region;
@@ -172,11 +161,11 @@ impl Restore<'_> {
 
         let mut nodes = Vec::new();
         let look = async |objects: &Objects| {
-            nodes = self.ask_nodes(objects).await;
+            nodes = self.ask_nodes(objects).await.nodes;
             let has_answered = nodes.iter().any(|node| node.id == self.first);
             Ok(if has_answered { Look::Done } else { Look::Waiting(cause.clone()) })
         };
-        self.release.wait(look).await?;
+        self.release.wait(cx, look).await?;
         Ok(nodes)
     }
 
@@ -197,6 +186,7 @@ impl Restore<'_> {
         let Release { file, region, .. } = self.release;
         let held = BTreeSet::from([self.first]);
         let checked = self.check(held.clone(), &preview, cx).await?;
+        self.check_obstacles(&checked.rendered, &preview, cx).await?;
         drop(preview);
 
         let old = self.print_consequences(cx).await?;
@@ -242,18 +232,25 @@ impl Restore<'_> {
     /// Runs the `steps` that restore the region, replaces its seed, and prints the tasks.
     async fn change(&self, cx: &Context, steps: impl Future<Output = Result<Knowledge>>) -> Result {
         let Release { file, region, .. } = self.release;
-        let mut restored = None;
+        let restored = Cell::new(None);
         let work = async {
-            restored = Some(steps.await?);
+            match steps.await {
+                Ok(knowledge) => restored.set(Some(knowledge)),
+                Err(failure) => return Err(self.with_outage(failure).await),
+            }
             seed::replace(file, region, &self.backup, &file.operator_context(cx)).await
         };
-        let outcome = interrupt::until_interrupted(work, async || interrupt::interrupted()).await;
+        let clean_up = async || {
+            let failure = self.release.stop_hook(interrupt::interrupted()).await;
+            if restored.get().is_some() { failure } else { self.with_outage(failure).await }
+        };
+        let outcome = interrupt::until_interrupted(work, clean_up).await;
 
         // A repeated run finds the objects already changed, so a failed one must name these tasks
         // too.
         let mut tasks = Vec::from_iter(self.release.gateway_dns_task());
         tasks.extend(self.generator.tasks());
-        if let Some(knowledge) = restored {
+        if let Some(knowledge) = restored.get() {
             tasks.extend(self.tasks(knowledge, cx));
         }
         generator::print_tasks(&tasks, cx);
@@ -263,10 +260,9 @@ impl Restore<'_> {
     /// Prints where the restore acts, what is lost and what comes back. Refuses a region whose
     /// pods are ready, but that cannot be saved.
     async fn print_consequences(&self, cx: &Context) -> Result<OldRegion> {
-        let Release { file, region, kubectl, objects, has_namespace, leader, .. } = &self.release;
+        let Release { file, region, kubectl, has_namespace, leader, .. } = &self.release;
         let name = &region.name;
-        let old_nodes =
-            Vec::from_iter(objects.nodes().into_iter().filter(|id| !region.nodes.contains_key(id)));
+        let old_nodes = self.old_nodes();
 
         // Without a leader, a single node may still answer.
         let operator = file.operator_context(cx);
@@ -310,46 +306,6 @@ impl Restore<'_> {
             ));
         }
         Ok(old)
-    }
-
-    /// Step 4.
-    async fn restore_data(&self, backup: File, cx: &Context) -> Result {
-        let Release { file, region, kubectl, .. } = &self.release;
-        let objects =
-            kubectl.objects().await.map_err(|failure| self.release.failed("list the pods", &failure))?;
-
-        // The pods may not have answered before, and an interrupted run's restore may have ended
-        // since.
-        let installed = Answer::Known(self.ask_nodes(&objects).await);
-        match restore::stage(
-            region,
-            &self.backup,
-            &Evidence { used_ids: BTreeSet::new(), installed, serving: Vec::new() },
-        ) {
-            Stage::Restored => return Ok(()),
-            Stage::NeedsEdit(edit) => return Err(self.advice.needs_edit(&edit)),
-            _ => {}
-        }
-
-        let pod =
-            objects.named(POD, &pod_name(self.first)).ok_or_else(|| self.not_restored(&"its pod is gone"))?;
-        let restore = ["restore", "--config", NODE_CONFIG, "--alone", "-"];
-        let printed =
-            kubectl.pi_region(pod, &restore, backup.into(), file.wait.saturating_mul(RESTORE_FACTOR)).await;
-        let warnings = printed.map_err(|failure| self.not_restored(&failure))?.err;
-        warnings.lines().for_each(|line| cx.show(line));
-        self.damage.set(Damage::reported_in(&warnings));
-        cx.line(format!("node/{} has the backup's data", self.first));
-        Ok(())
-    }
-
-    fn not_restored(&self, cause: &dyn std::fmt::Display) -> Failure {
-        Failure::local(format!(
-            "cannot restore the backup on node {}: {cause}\nThe region is down. Remove the cause, and repeat the \
-             command. To return to the old nodes, whose volumes are unchanged: \
-             {GUIDES}/backups.md#abandon-a-restore-in-kubernetes",
-            self.first
-        ))
     }
 
     /// Step 5. `when` ends the line that reports the success.

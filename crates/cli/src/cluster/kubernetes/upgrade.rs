@@ -1,21 +1,21 @@
 //! Runs `helm upgrade`, and shows why the chart's hook does not run, or has refused the release.
+//!
+//! **Invariant:** the hook does not outlive its upgrade. Helm leaves the hook's Job when it is
+//! stopped, and a pod that starts later would remove members, or stop the whole region.
 
 use std::path::Path;
-use std::time::Duration;
 
 use serde_json::Value;
 
 use super::chart::Overrides;
 use super::helm::Helm;
-use super::objects::{HOOK, JOB, Objects, POD, ROLLOUT, trouble};
-use super::release::Release;
+use super::objects::{HOOK, JOB, Objects, POD, ROLLOUT};
+use super::progress::{Causes, LOOK_EVERY};
+use super::release::{Applier, Release};
 use crate::cluster::wait::RetryDeadline;
 use crate::cluster::workload::name_of;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-
-/// How often the hook's pod is looked at. A hook that starts normally has ended by then.
-const HOOK_POLL: Duration = Duration::from_secs(10);
 
 impl Release<'_> {
     /// Runs `helm upgrade`. Returns the name of the new rollout Job, unless a node is held.
@@ -28,47 +28,81 @@ impl Release<'_> {
         let earlier =
             self.kubectl.objects().await.map_err(|failure| self.failed("list the pods", &failure))?;
         cx.changes.record_setup();
+        helm.may_have_hook.set(true);
+
         let dir: &Path = &self.file.beside("");
         let upgraded = tokio::select! {
             upgraded = helm.upgrade(&self.chart, dir, overrides) => upgraded,
-            () = self.watch_hook(&earlier, cx) => unreachable!("it never ends"),
+            failure = self.watch_hook(&earlier, cx) => Err(failure),
+        };
+        let failure = match upgraded {
+            Ok(revision) => {
+                helm.may_have_hook.set(false);
+                return Ok(revision.objects.of_app(JOB, ROLLOUT).first().map(|job| name_of(job).to_owned()));
+            }
+            Err(failure) => self.failed("upgrade the Helm release", &failure),
         };
 
-        match upgraded {
-            Ok(revision) => {
-                let jobs = revision.objects.of_app(JOB, ROLLOUT);
-                Ok(jobs.first().map(|job| name_of(job).to_owned()))
-            }
-            Err(failure) => Err(match self.refusal_of_hook(&earlier).await {
-                Some(log) => Failure::local(format!("the chart's hook has refused the change:\n{log}")),
-                None => self.failed("upgrade the Helm release", &failure),
-            }),
+        // A hook that has refused keeps its pod, which has the log.
+        if let Some(log) = self.refusal_of_hook(&earlier).await {
+            helm.may_have_hook.set(false);
+            return Err(Failure::local(format!("the chart's hook has refused the change:\n{log}")));
         }
+        Err(self.stop_hook(failure).await)
     }
 
-    /// Shows why the hook's pod does not run. Helm would wait for it without a message.
-    async fn watch_hook(&self, earlier: &Objects, cx: &Context) {
-        let mut notes = RetryDeadline::new(Duration::MAX);
+    /// Deletes the hook of this command's unfinished upgrade, and waits until its pod is gone. If
+    /// that fails, the returned `failure` says so.
+    pub(super) async fn stop_hook(&self, failure: Failure) -> Failure {
+        let Applier::Helm(helm) = &self.applier else { return failure };
+        if !helm.may_have_hook.get() {
+            return failure;
+        }
+
+        let delete = ["delete", "jobs,pods", &format!("--selector=app={HOOK}")];
+        let deleted = self.kubectl.run(&[&delete[..], &["--timeout=30s"]].concat()).await;
+        helm.may_have_hook.set(false);
+        let Err(cause) = deleted else { return failure };
+        Failure::local(format!(
+            "{failure}\nThe chart's hook may still stop nodes, because it could not be deleted: {cause}\nTo delete \
+             it: {}",
+            self.kubectl.advice(&delete.join(" "))
+        ))
+    }
+
+    /// Shows why pods do not run, for which Helm would wait without a message. Returns only if the
+    /// hook has not started within `--wait`. A hook that runs limits its own waits.
+    async fn watch_hook(&self, earlier: &Objects, cx: &Context) -> Failure {
+        let (mut retry, mut causes) = (RetryDeadline::new(self.file.wait), Causes::default());
         loop {
-            tokio::time::sleep(HOOK_POLL).await;
-            let pod = self.hook_pod(earlier).await;
-            let Some(pod) = pod.filter(|pod| pod["status"]["phase"] == "Pending") else { continue };
-            if let Some(cause) = trouble(&pod) {
-                notes.note(format!("waiting: the hook's pod {} {cause}", name_of(&pod)), cx);
+            tokio::time::sleep(LOOK_EVERY).await;
+            let Ok(objects) = self.kubectl.objects().await else { continue };
+            self.show_causes(&objects, &mut causes, cx).await;
+
+            let has_started =
+                new_hook(&objects, POD, earlier).is_some_and(|pod| pod["status"]["phase"] != "Pending");
+            if has_started || new_hook(&objects, JOB, earlier).is_none() {
+                retry.restart();
+            } else if let Err(failure) =
+                retry.pause(&format!("the chart's hook has not started{}", causes.list())).await
+            {
+                return failure;
             }
         }
     }
 
     /// The log of this upgrade's hook, if that has failed.
     async fn refusal_of_hook(&self, earlier: &Objects) -> Option<String> {
-        let pod = self.hook_pod(earlier).await.filter(|pod| pod["status"]["phase"] == "Failed")?;
-        let log = self.kubectl.run(&["logs", name_of(&pod), "-c", "rollout"]).await.ok()?;
+        let objects = self.kubectl.objects().await.ok()?;
+        let pod = new_hook(&objects, POD, earlier).filter(|pod| pod["status"]["phase"] == "Failed")?;
+        let log = self.kubectl.run(&["logs", name_of(pod), "-c", "rollout"]).await.ok()?;
         Some(log.trim().to_owned()).filter(|log| !log.is_empty())
     }
+}
 
-    /// The hook's pod, unless it is among the `earlier` objects.
-    async fn hook_pod(&self, earlier: &Objects) -> Option<Value> {
-        let pods = self.kubectl.get(&["pods", "--selector", &format!("app={HOOK}")]).await.ok()?;
-        pods.into_iter().find(|pod| earlier.named(POD, name_of(pod)).is_none())
-    }
+/// The hook's Job or pod, unless it is among the `earlier` objects.
+fn new_hook<'a>(objects: &'a Objects, kind: &str, earlier: &Objects) -> Option<&'a Value> {
+    let is_earlier =
+        |new: &Value| earlier.of_kind(kind).any(|it| it["metadata"]["uid"] == new["metadata"]["uid"]);
+    objects.of_app(kind, HOOK).into_iter().find(|object| !is_earlier(object))
 }

@@ -66,25 +66,15 @@ async fn values_that_only_the_release_has_are_named_without_their_content() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_helm_leaves_no_pending_revision_and_a_killed_ones_repair_works() {
+async fn the_repair_of_a_killed_helms_revision_works() {
     let Some(operator) = Operator::installed().await else { return };
     // No pod runs, so Helm waits for the hook until it is stopped.
-    let while_helm_waits = |stop: &str| {
-        format!(
-            "kubectl -n $NS delete jobs -l app=pi-check
-             pi cluster deploy -f cluster.toml --wait $WAIT --chart $CHART &
+    operator
+        .ok("pi cluster deploy -f cluster.toml --chart $CHART &
              until kubectl -n $NS get jobs -l app=pi-check -o name | grep -q .; do kill -0 $!; sleep 0.1; done
-             {stop}; wait $! || echo exit $?"
-        )
-    };
+             kill -KILL $(cat /proc/$!/task/*/children); wait $! || echo exit $?")
+        .await;
 
-    for signal in ["TERM", "HUP"] {
-        let stopped = operator.ok(&while_helm_waits(&format!("kill -{signal} $!"))).await;
-        assert_has(&stopped, &["error: interrupted", "exit 3"]);
-        operator.ok("deploy").await;
-    }
-
-    operator.ok(&while_helm_waits("kill -KILL $(cat /proc/$!/task/*/children)")).await;
     let refusal = operator.refused("deploy", &["is pending-upgrade", "If none is running"]).await;
     operator.follow(&refusal, "kubectl").await;
     operator.ok("deploy").await;

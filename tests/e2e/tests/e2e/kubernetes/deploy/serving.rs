@@ -8,12 +8,12 @@ use pi_e2e::{ControlPlane, Releases, Sandbox, US, assert_has, in_sandbox};
 use super::operator::Operator;
 
 /// A serving region of the nodes 1, 2 and 3, which `deploy` has installed.
-async fn serving_region(sandbox: &Sandbox) -> (Releases, Operator) {
+pub async fn serving_region(sandbox: &Sandbox) -> (Releases, Operator) {
     let mut region = Releases::in_sandbox(sandbox);
     region.write_file(&[(US, &[1, 2, 3])]);
     let operator = Operator::of_running_region(ControlPlane::start(&[]).await.unwrap(), region.path(""));
 
-    operator.ok("deploy --new").await;
+    operator.ok("WAIT=1s deploy --new").await;
     region.roll_out(US).await;
     region.ok("pi cluster form -f cluster.toml").await;
     (region, operator)

@@ -1,0 +1,161 @@
+//! Decides whether a hold may end: a held node must have data with which the region can elect a
+//! leader. That is true after a restore or a recovery, and of the old nodes of an abandoned restore.
+//!
+//! **Invariant:** a pod that cannot be asked never counts as an empty volume.
+
+use std::collections::BTreeSet;
+use std::process::Stdio;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::GUIDES;
+use super::kubectl::NODE_CONFIG;
+use super::objects::POD;
+use super::release::{Applier, Release};
+use crate::cluster::pi_region;
+use crate::cluster::program::CALL_TIMEOUT;
+use crate::cluster::workload::{is_held, pod_name};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+const ACCEPT_LOSS: &str = "--accept-loss";
+
+/// What a held node's volume has.
+enum Volume {
+    Empty,
+    /// Data whose voters are mostly gone, or a recovery that was interrupted.
+    Unrecovered,
+    Usable,
+}
+
+/// The part of the JSON line of `pi-region recover` that lists the voters.
+#[derive(Deserialize)]
+struct Survey {
+    /// Two sets during a change of members.
+    voters: Vec<BTreeSet<u64>>,
+}
+
+impl Survey {
+    fn has_majority_among(&self, is_left: impl Fn(&u64) -> bool) -> bool {
+        self.voters.iter().all(|voters| 2 * voters.iter().filter(|id| is_left(id)).count() > voters.len())
+    }
+}
+
+impl Release<'_> {
+    /// Refuses to end a hold after which the region could not serve.
+    pub(super) async fn check_may_end_hold(&self, cx: &Context) -> Result {
+        let held = self.objects.held_nodes();
+        if held.is_empty() || self.serves() {
+            return Ok(());
+        }
+
+        let mut pods = self.objects.of_nodes(POD);
+        pods.retain(|id, pod| {
+            self.region.nodes.contains_key(id) && is_held(&pod["spec"]) && pod["status"]["phase"] == "Running"
+        });
+        let mut unrecovered = BTreeSet::new();
+        for (id, pod) in pods {
+            match self.ask_for_volume(pod).await {
+                Ok(Volume::Empty) => {}
+                Ok(Volume::Unrecovered) => _ = unrecovered.insert(id),
+                Ok(Volume::Usable) => return Ok(()),
+                Err(cause) => {
+                    cx.warn(&format!("cannot check that the held node {id} can start the region: {cause}"));
+                    return Ok(());
+                }
+            }
+        }
+
+        if !unrecovered.is_empty() {
+            let (ids, steps) =
+                (Vec::from_iter(&unrecovered), self.steps_after_hold(&unrecovered).join("\n- "));
+            let cause = format!(
+                "the held nodes {ids:?} are not recovered yet, so the region could not elect a leader"
+            );
+            return Err(Failure::local(cause)
+                .no_effect()
+                .advise(format!("Take these steps, or end the hold anyway with --force:\n- {steps}")));
+        }
+
+        let cause = format!(
+            "the nodes {:?} are held in {}, and none of them is in `nodes` and runs with data. The region would \
+             start without its data",
+            Vec::from_iter(held),
+            self.kubectl
+        );
+        Err(Failure::local(cause).no_effect().advise(format!(
+            "\nTo finish a restore: `pi cluster restore -f {} -r {} BACKUP`. To abandon it: \
+             {GUIDES}/backups.md#abandon-a-restore-in-kubernetes\n\
+             For a recovery, hold a node that has its data: {}\n\
+             If the held pod has the data but cannot start, add --force",
+            self.file.quoted_path(),
+            self.region.name,
+            self.deploy(" --hold ID")
+        )))
+    }
+
+    async fn ask_for_volume(&self, pod: &Value) -> Result<Volume> {
+        if !self.kubectl.describe_node(pod).await?.has_joined {
+            return Ok(Volume::Empty);
+        }
+
+        // Only an interrupted recovery makes this dry run ask for that option in an error.
+        let recover = ["recover", "--config", NODE_CONFIG];
+        let surveyed = self.kubectl.pi_region(pod, &recover, Stdio::null(), CALL_TIMEOUT).await;
+        if surveyed.as_ref().is_err_and(|failure| failure.to_string().contains(ACCEPT_LOSS)) {
+            return Ok(Volume::Unrecovered);
+        }
+
+        let survey: Survey = pi_region::description(&surveyed?)?;
+        let can_elect = survey.has_majority_among(|id| self.region.nodes.contains_key(id));
+        Ok(if can_elect { Volume::Usable } else { Volume::Unrecovered })
+    }
+
+    /// What the operator does once these nodes are held.
+    pub(super) fn steps_after_hold(&self, ids: &BTreeSet<u64>) -> Vec<String> {
+        let recover = |id: &u64, option: &str| {
+            let words = format!("exec {} -- pi-region recover --config {NODE_CONFIG}{option}", pod_name(*id));
+            self.kubectl.advice(&words)
+        };
+
+        let show = |id| format!("For a recovery, see what node {id} would lose: {}", recover(id, ""));
+        let mut steps = Vec::from_iter(ids.iter().map(show));
+        steps.push(match ids.first().filter(|_| ids.len() == 1) {
+            Some(id) => format!(
+                "For a recovery, accept that loss, which makes node {id} the only member: {}",
+                recover(id, &format!(" {ACCEPT_LOSS}"))
+            ),
+            None => format!(
+                "For a recovery, repeat one of those commands with {ACCEPT_LOSS}, and then hold only that node. To \
+                 choose it: /usr/share/doc/pi-secrets/rare-cases.md#several-disks-have-survived"
+            ),
+        });
+
+        let start = match self.applier {
+            Applier::Helm(_) => "Start the region",
+            Applier::GitOps => "Remove the line `hold`, run this command, and commit",
+        };
+        steps.push(format!("{start}: {}", self.deploy("")));
+        steps
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_nodes_must_be_a_majority_of_each_set_of_voters() {
+        for (voters, nodes, expected) in [
+            ("[[1]]", [1, 4, 5], true),
+            ("[[1, 2, 3]]", [1, 2, 4], true),
+            ("[[1, 2, 3]]", [1, 4, 5], false),
+            ("[[1, 2]]", [1, 4, 5], false),
+            ("[[1, 2, 3], [1, 2, 3, 4]]", [1, 2, 5], false),
+        ] {
+            let survey = Survey { voters: serde_json::from_str(voters).unwrap() };
+            assert_eq!(survey.has_majority_among(|id| nodes.contains(id)), expected, "{voters} {nodes:?}");
+        }
+    }
+}

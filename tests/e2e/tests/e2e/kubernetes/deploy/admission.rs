@@ -1,0 +1,83 @@
+//! What the commands ask Kubernetes before they change anything.
+
+use pi_e2e::{US, assert_has, in_sandbox};
+use serde_json::json;
+
+use super::operator::Operator;
+use super::serving::serving_region;
+use super::stand_ins::WITH_EXEC;
+
+const VALUES: &str = "image: localhost/pi:1\nbackup: {enabled: false}\n";
+const RESTORE: &str = "restore us.pibackup --yes";
+const DRY_RUN: &str = "restore us.pibackup --dry-run";
+/// Before commands, makes them act as the administrator of only the namespace.
+const AS_ADMINISTRATOR: &str = "kubectl -n $NS create rolebinding person --clusterrole admin --user person
+    cp $KUBECONFIG ~/person; export KUBECONFIG=~/person; kubectl config set users.test.act-as person";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_stops_no_serving_region_unless_kubernetes_accepts_all_that_it_needs() {
+    in_sandbox(async |sandbox| {
+        let (mut region, operator) = serving_region(sandbox).await;
+        operator.ok("pi --config config cluster backup --output us.pibackup").await;
+        operator.edit("nodes = [1, 2, 3]", "nodes = [4, 5, 6]\nremoved = [1, 2, 3]");
+
+        operator
+            .write("values.yaml", &format!("{VALUES}gateway: {{resources: {{requests: {{memory: 2Gi}}}}}}"));
+        operator.refused(RESTORE, &["pi-gateway", "must be less than or equal to memory limit"]).await;
+
+        operator.write("values.yaml", &format!("{VALUES}node: {{storageClassName: ssd}}"));
+        operator.refused(RESTORE, &["the storage class ssd does not exist, and 3 new node(s)"]).await;
+        operator.ok(&format!("{AS_ADMINISTRATOR}; {DRY_RUN}")).await;
+        for name in ["a", "b", "c"] {
+            let mut spec = json!({"storageClassName": "ssd", "accessModes": ["ReadWriteOnce"]});
+            (spec["capacity"], spec["hostPath"]) = (json!({"storage": "20Gi"}), json!({"path": "/unused"}));
+            let volume = json!({"metadata": {"name": name}, "spec": spec});
+            operator.kube.post("/api/v1/persistentvolumes", &volume).await.unwrap();
+        }
+
+        // The old pods fill the quota, but are gone when the new ones start.
+        for id in [1, 2, 3] {
+            operator.start_pod(id).await;
+        }
+        operator.refused(RESTORE, &["a restore needs `kubectl exec`", "host assigned"]).await;
+        operator.answer_exec("*) exit 0;;").await;
+        operator.refused(&format!("{WITH_EXEC} {RESTORE}"), &["ended without an answer"]).await;
+
+        operator.answer_exec("--version) echo pi-region 1;;").await;
+        operator.set_quota("limits.memory", "12Gi", "15Gi").await;
+        operator.ok(&format!("{WITH_EXEC} {DRY_RUN}")).await;
+
+        operator.set_quota("requests.storage", "60Gi", "119Gi").await;
+        let shortage = "limits requests.storage to 119Gi, but 120Gi are needed";
+        for command in [RESTORE, DRY_RUN] {
+            operator.refused(&format!("{WITH_EXEC} {command}"), &[shortage, "--force"]).await;
+        }
+        assert_has(&operator.ok(&format!("{DRY_RUN} --force")).await, &[shortage, "would be restored"]);
+
+        region.stop(US);
+        operator.ok("kubectl -n $NS delete pods --all").await;
+        assert_has(&operator.ok(&format!("WAIT=1s {DRY_RUN}")).await, &[shortage, "would be restored"]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_pod_stops_a_deployment_but_no_renewal() {
+    let Some(operator) = Operator::new().await else { return };
+    operator.kube.create_namespace(&operator.namespace, &[]).await.unwrap();
+    operator.set_quota("limits.cpu", "0", "20").await;
+    operator.refused("deploy --new", &["pi-node-3", "pi-gateway", "team: must specify limits.cpu"]).await;
+
+    operator.ok("deploy --new --force").await;
+    assert_has(
+        &operator.ok("deploy --renew").await,
+        &["must specify limits.cpu", "secret/pi-node-1 changed"],
+    );
+
+    let limited = "{resources: {limits: {cpu: 1}}}";
+    operator
+        .write("values.yaml", &format!("{VALUES}node: {limited}\ngateway: {limited}\nrollout: {limited}"));
+    operator.ok(&format!("{AS_ADMINISTRATOR}; deploy --dry-run")).await;
+    operator.set_quota("limits.cpu", "0", "4").await;
+    operator.refused("deploy", &["limits limits.cpu to 4, but 5 are needed"]).await;
+}
