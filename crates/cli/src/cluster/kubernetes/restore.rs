@@ -110,15 +110,10 @@ impl Restore<'_> {
             cx.warn(&cause);
         }
 
-        // If the file's ids are new, a first node that does not answer may be restarting with the
-        // restored data. A held one is asked again before step 4.
-        let recorded = record::read(file, region);
-        let recorded = BTreeSet::from_iter(recorded.voters.iter().chain(&recorded.planned).map(|it| it.id));
-        let is_unknown = !nodes.iter().any(|node| node.id == self.first)
-            && objects.nodes().contains(&self.first)
-            && !objects.held_nodes().contains(&self.first);
-        let earlier = recorded.iter().chain(&region.removed).chain(self.backup.members.keys());
-        if is_unknown && earlier.max() < Some(&self.first) && self.first_node_has_secret().await? {
+        let record = record::read(file, region);
+        let recorded = BTreeSet::from_iter(record.voters.iter().chain(&record.planned).map(|it| it.id));
+        let first_has_answered = nodes.iter().any(|node| node.id == self.first);
+        if !first_has_answered && self.first_node_may_have_data(&recorded).await? {
             nodes = self.wait_for_first_node(cx).await?;
         }
 
@@ -128,22 +123,43 @@ impl Restore<'_> {
             cx.note(&format!("note: node {} was restored from another backup", node.id));
         }
 
-        // An id with a volume is used up, unless an earlier run has started its node, still empty.
-        let started = objects.nodes();
-        let mut used_ids = &started | &objects.of_nodes(CLAIM).into_keys().collect();
-        used_ids.retain(|id| !(region.nodes.contains_key(id) && started.contains(id)));
-        used_ids.extend(recorded);
-        if let Ok(seen) = &self.release.leader {
-            used_ids.extend(seen.members.keys().copied().chain(seen.next_id.checked_sub(1)));
-        }
-
+        let used_ids = self.used_ids(recorded);
         let evidence = Evidence { used_ids, installed: Answer::Known(nodes), serving: Vec::new() };
         Ok(restore::stage(region, &self.backup, &evidence))
     }
 
-    /// Whether the first node's Secret exists. Its pod cannot start without it, and so has no data.
-    /// That happens with GitOps if the operator pushes the new ids before step 3.
-    async fn first_node_has_secret(&self) -> Result<bool> {
+    /// The ids that the region has had: those in its record, in the namespace, and at its leader.
+    fn used_ids(&self, recorded: BTreeSet<u64>) -> BTreeSet<u64> {
+        let Release { region, objects, leader, .. } = &self.release;
+        let deployed = objects.nodes();
+        // An earlier run of this restore may have started the file's nodes, which are still empty.
+        let is_of_earlier_run = |id: &u64| region.nodes.contains_key(id) && deployed.contains(id);
+        let in_namespace = deployed.iter().copied().chain(objects.of_nodes(CLAIM).into_keys());
+
+        let mut used = recorded;
+        used.extend(in_namespace.filter(|id| !is_of_earlier_run(id)));
+        if let Ok(seen) = leader {
+            used.extend(seen.members.keys().copied().chain(seen.next_id.checked_sub(1)));
+        }
+        used
+    }
+
+    /// Whether the first node, which has not answered, may be restarting with the restored data.
+    async fn first_node_may_have_data(&self, recorded: &BTreeSet<u64>) -> Result<bool> {
+        let Release { region, objects, .. } = &self.release;
+        // A held node is asked again before step 4.
+        if !objects.nodes().contains(&self.first) || objects.held_nodes().contains(&self.first) {
+            return Ok(false);
+        }
+
+        // No earlier run has accepted a file whose ids are not new.
+        let mut earlier_ids = recorded.iter().chain(&region.removed).chain(self.backup.members.keys());
+        if earlier_ids.any(|id| *id >= self.first) {
+            return Ok(false);
+        }
+
+        // Without its Secret, the pod cannot start. That happens with GitOps if the operator pushes
+        // the new ids before step 3.
         let found = self.release.kubectl.get(&["secret", &Kubernetes::node_name(self.first)]).await;
         let found = found.map_err(|failure| self.release.failed("read a Secret", &failure))?;
         Ok(!found.is_empty())

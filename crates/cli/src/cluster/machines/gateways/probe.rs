@@ -34,7 +34,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Extensions, Request};
 
-use self::rules::{Certificates, ProbeError};
+use self::rules::{Certificates, Expected, ProbeError};
 use super::super::dial::{self, Connection};
 use super::trust::{self, Trust};
 use crate::cluster::file::ClusterFile;
@@ -121,7 +121,10 @@ impl<'a> Probe<'a> {
     /// Reads the gateway's certificates from the cluster's directory.
     fn certificates(&self, gateway: &Gateway) -> Certificates {
         let public = self.file.user_certificate_path(gateway).map(|_| self.file.user_certificate(gateway));
-        Certificates { own: self.file.own_certificate(gateway), public }
+        Certificates {
+            own: Expected::of(self.file.own_certificate(gateway)),
+            public: public.map(Expected::of),
+        }
     }
 
     /// The names that clients dial, first those of the public certificate.

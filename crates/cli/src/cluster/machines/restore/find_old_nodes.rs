@@ -14,28 +14,21 @@
 //! restore* must not stop production.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::future::join_all;
 use pi_auth::pki::MONITOR_NAME;
 use pi_cluster_file::restore::Backup;
-use pi_cluster_file::{Host, NODE_MONITOR_PORT, Region};
+use pi_cluster_file::{Host, Region};
 use pi_net::{Security, ServerAuth};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use super::super::dial::{self, Connection};
-use super::super::gateways::trust::Trust;
 use super::super::pi_region;
+use super::readiness::{self, ANSWER_TIMEOUT};
 use super::running::{Running, members};
 use crate::cluster::file::{ClusterFile, record};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-
-/// How long an old node may take to respond on an open connection.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node is not ready during an election, so it is asked again after this time.
-const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// The old region's nodes, from three sources: the members in the backup, the members that earlier
 /// commands have recorded in the directory `formed` beside the cluster file, and the status of the
@@ -97,7 +90,7 @@ impl<'a> OldNodes<'a> {
 
     /// Whether a node on one of `hosts` reports that it is ready to serve, which needs a leader.
     pub(super) async fn any_is_ready_on(&self, hosts: impl IntoIterator<Item = &Host>) -> bool {
-        join_all(hosts.into_iter().map(|host| self.reports_ready(host))).await.contains(&Some(true))
+        join_all(hosts.into_iter().map(|host| readiness::ask(self.file, host))).await.contains(&Some(true))
     }
 
     /// Looks at the machines that had an old node, but get no new one. Fails if a node runs there
@@ -140,42 +133,50 @@ impl<'a> OldNodes<'a> {
         Ok(elsewhere)
     }
 
-    /// Finds out what runs at an old node's Raft address. It asks the machine over `ssh` first. If
-    /// that does not show the old node, it connects to the address. A node that the region itself
-    /// reports as running (`is_reported`) never counts as stopped, absent or foreign.
+    /// Finds out what runs at an old node's Raft address. There are three sources: the machine over
+    /// `ssh`, the region's own report, and a connection to the address.
     async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
         let installed = pi_region::installed_node(self.file.machine(host)).await;
+        // A node that the region reports as running never counts as stopped, absent or foreign.
         let is_reported = self.running.has_node(id);
 
-        let node = installed.as_ref().ok().and_then(Option::as_ref);
-        // The machine has a node of this cluster and region, which the cluster file has removed.
-        // Only a refused connection shows that it is stopped: a timeout may be due to a firewall.
-        if node.is_some_and(|node| node.belongs_to(backup) && self.region.removed.contains(&node.id)) {
-            let is_stopped =
-                matches!(dial::connect(address, self.file.machine(host)).await, Err(dial::Error::Refused));
-            return Found::Own { is_running: is_reported || !is_stopped };
+        if let Ok(Some(node)) = &installed
+            && node.belongs_to(backup)
+            && self.region.removed.contains(&node.id)
+        {
+            return Found::Own { is_running: is_reported || self.may_listen(address, host).await };
         }
 
-        // `pi-region restore` refuses to run if its own machine reaches an old node. So if a direct
-        // connection fails, try from the machine that gets the backup: that of the first new node.
-        let restoring = self.region.nodes.values().next().expect("a region has a node");
-        if let Ok(connection) = dial::connect(address, self.file.machine(&restoring.host)).await {
-            if !is_reported && self.is_foreign(connection).await {
-                return Found::Foreign;
-            }
-        } else if !is_reported {
+        // `ssh` has failed, or has not found the old node. So it can stop no server there.
+        let unstoppable = Found::Unstoppable(match &installed {
+            Ok(_) => "it is not that node any more".to_owned(),
+            Err(failure) => failure.to_string(),
+        });
+        if is_reported {
+            return unstoppable;
+        }
+
+        let Some(connection) = self.connect_as_first_node(address).await else {
             if installed.is_err() {
                 cx.warn(&format!(
                     "cannot reach the old node {id} on {host}. Make sure that it never starts again"
                 ));
             }
             return Found::Nothing;
-        }
-        // A server runs there that may be the old node. But `ssh` has failed, or has not found the
-        // old node on the machine, so the restore cannot stop that server.
-        Found::Unstoppable(
-            installed.map_or_else(|it| it.to_string(), |_| "it is not that node any more".to_owned()),
-        )
+        };
+        if self.is_foreign(connection).await { Found::Foreign } else { unstoppable }
+    }
+
+    /// Only a refused connection shows that a server is stopped: a timeout may be a firewall's.
+    async fn may_listen(&self, address: &str, host: &Host) -> bool {
+        !matches!(dial::connect(address, self.file.machine(host)).await, Err(dial::Error::Refused))
+    }
+
+    /// Connects from here, or else from the machine that gets the backup: `pi-region restore`
+    /// refuses to run if that machine reaches an old node.
+    async fn connect_as_first_node(&self, address: &str) -> Option<Connection> {
+        let first = self.region.nodes.values().next().expect("a region has a node");
+        dial::connect(address, self.file.machine(&first.host)).await.ok()
     }
 
     /// Whether the server shows a certificate of another CA, or of a node of another region. Every
@@ -207,7 +208,7 @@ impl<'a> OldNodes<'a> {
         // The remaining nodes are not known to be behind the file's gateways. If each reports that
         // it is not ready, they are no working region, and the restore may stop them.
         let hosts = BTreeSet::from_iter(running.into_iter().map(|(_, host)| host));
-        if !join_all(hosts.iter().map(|host| self.may_be_ready(host))).await.contains(&true) {
+        if !join_all(hosts.iter().map(|host| readiness::may_be_ready(file, host))).await.contains(&true) {
             return Ok(());
         }
 
@@ -239,36 +240,6 @@ impl<'a> OldNodes<'a> {
              keep one of its working gateways in the file. Or take a backup, run `systemctl disable --now \
              pi-region` on those machines, and repeat the command"
         )))
-    }
-
-    /// False only if the node on `host` reports twice that it is not ready.
-    async fn may_be_ready(&self, host: &Host) -> bool {
-        if self.reports_ready(host).await != Some(false) {
-            return true;
-        }
-        tokio::time::sleep(ELECTION_MAX).await;
-        self.reports_ready(host).await != Some(false)
-    }
-
-    /// Asks `/readyz` on the node's default monitoring port. `None` if there is no answer.
-    async fn reports_ready(&self, host: &Host) -> Option<bool> {
-        let trust = Trust::new(self.file.own_cas()?, "http/1.1")?;
-        let connection =
-            dial::connect(&host.with_port(NODE_MONITOR_PORT), self.file.machine(host)).await.ok()?;
-
-        let ask = async {
-            let mut stream = trust.handshake(connection, MONITOR_NAME).await.ok()?;
-            stream
-                .write_all(format!("GET /readyz HTTP/1.1\r\nHost: {MONITOR_NAME}\r\n\r\n").as_bytes())
-                .await
-                .ok()?;
-            stream.flush().await.ok()?;
-
-            let mut status_line = [0; "HTTP/1.1 503".len()];
-            stream.read_exact(&mut status_line).await.ok()?;
-            Some(!status_line.ends_with(b"503"))
-        };
-        timeout(ANSWER_TIMEOUT, ask).await.ok()?
     }
 }
 

@@ -20,49 +20,69 @@ use super::super::trust::{self, Trust};
 use crate::cluster::file::certificates::Verdict;
 use crate::cluster::machines::dial;
 
-/// The chains that a gateway should have, in PEM. One that cannot be read here is empty.
+/// The chains that a gateway should have.
 pub(super) struct Certificates {
-    pub own: String,
+    pub own: Expected,
     /// `None` without the setting `tls.user_certificate`.
-    pub public: Option<String>,
+    pub public: Option<Expected>,
+}
+
+/// What the cluster's directory shows of one chain.
+pub(super) enum Expected {
+    /// The text of its file.
+    Pem(String),
+    /// The file lies only on the gateway's machine, or cannot be read.
+    Unknown,
+}
+
+impl Expected {
+    /// `text` is empty if the file could not be read.
+    pub(super) fn of(text: String) -> Self {
+        if text.is_empty() { Self::Unknown } else { Self::Pem(text) }
+    }
+
+    /// Whether `presented` is known to be another chain. It compares whole chains, because a new
+    /// file may differ only in an intermediate certificate.
+    fn differs_from(&self, presented: &[CertificateDer<'_>]) -> bool {
+        matches!(self, Self::Pem(pem) if trust::certificates(pem) != presented)
+    }
 }
 
 impl Certificates {
-    fn public_pem(&self) -> &str {
-        self.public.as_deref().unwrap_or_default()
+    fn public_pem(&self) -> Option<&str> {
+        if let Some(Expected::Pem(pem)) = &self.public { Some(pem) } else { None }
     }
 
     pub(super) fn is_public_for(&self, name: &Host) -> bool {
-        TrustedCas::has_name(&trust::certificates(self.public_pem()), name.as_str())
+        self.public_pem().is_some_and(|pem| TrustedCas::has_name(&trust::certificates(pem), name.as_str()))
     }
 
     /// A name for which the public certificate is valid. It skips URIs, and fills in a wildcard.
     pub(super) fn public_name(&self) -> Option<String> {
-        let names = Description::first(self.public_pem())?.names;
+        let names = Description::first(self.public_pem()?)?.names;
         names.iter().find(|name| !name.contains("://")).map(|name| name.replace('*', "any"))
     }
 
-    /// Judges the public chain. `None` if its file is not here, or the gateway already presents it.
+    /// Judges the public chain, if its file is here.
     ///
-    /// If every gateway had an unknown issuer at the start of the command, `pi` probably lacks a CA
-    /// that the clients have. `unverified` is then the chain that this gateway presented.
-    pub(super) fn judge_public(&self, trust: &Trust, unverified: Option<&[u8]>) -> Option<Verdict> {
-        let chain = trust::bytes_of(&trust::certificates(self.public_pem()));
-        let is_new = !self.public_pem().is_empty() && unverified != Some(chain.as_slice());
-        is_new.then(|| Verdict::of(&trust.cas, self.public_pem(), &[]))
+    /// `in_use` is a chain that the gateway already presents, and whose CA only `pi` seems to lack.
+    /// Installing it again changes nothing for clients, so it is not judged.
+    pub(super) fn judge_public(&self, trust: &Trust, in_use: Option<&[u8]>) -> Option<Verdict> {
+        let pem = self.public_pem()?;
+        if in_use.is_some_and(|chain| chain == trust::bytes_of(&trust::certificates(pem))) {
+            return None;
+        }
+        Some(Verdict::of(&trust.cas, pem, &[]))
     }
 
-    /// Whether `presented` is known to be neither of these. It compares whole chains, because a new
-    /// file may differ only in an intermediate certificate.
+    /// Whether `presented` is known to be neither of these.
     pub(super) fn is_old(&self, presented: &[CertificateDer<'_>]) -> bool {
-        let differs = |pem: &String| !pem.is_empty() && trust::certificates(pem) != presented;
-        differs(&self.own) && self.public.as_ref().is_none_or(differs)
+        self.own.differs_from(presented) && self.public.iter().all(|public| public.differs_from(presented))
     }
 
     /// Whether `presented` is known not to be the public chain.
     pub(super) fn is_old_public(&self, presented: &[CertificateDer<'_>]) -> bool {
-        let expected = trust::certificates(self.public_pem());
-        !expected.is_empty() && expected != presented
+        self.public.as_ref().is_some_and(|public| public.differs_from(presented))
     }
 }
 
@@ -133,7 +153,10 @@ mod tests {
     fn a_chain_is_old_only_if_it_differs_from_every_file_and_all_are_readable() {
         let [own, public, other] = ["own", "public", "other"].map(|name| Identity::new(name, false).pem());
         let is_old = |public: Option<&str>, presented: &str| {
-            let files = Certificates { own: own.clone(), public: public.map(str::to_owned) };
+            let files = Certificates {
+                own: Expected::of(own.clone()),
+                public: public.map(str::to_owned).map(Expected::of),
+            };
             files.is_old(&trust::certificates(presented))
         };
 
