@@ -37,9 +37,7 @@ fn only_the_printer_of_pi_says_that_nothing_was_changed() {
     let exempt = ["changes.rs", "failure.rs", "root.rs"];
     let is_checked = |path: &str| {
         let file = path.strip_prefix("crates/cli/src/");
-        file.is_some_and(|file| {
-            !exempt.contains(&file) && !file.ends_with("tests.rs") && !file.starts_with("cluster")
-        })
+        file.is_some_and(|file| !exempt.contains(&file) && !file.ends_with("tests.rs"))
     };
     let wrong = sources().into_iter().filter(|(path, text)| is_checked(path) && denies_changes(text));
     report("call `Failure::no_effect` instead", wrong.map(|(path, _)| path).collect());

@@ -63,9 +63,8 @@ impl Download {
         let prefix = region.to_string();
         let mut download = Self::to(region, &output.join(&prefix)).await?;
         let header = download.header.as_ref().ok_or_else(|| {
-            Failure::local(
-                "cannot name the backup, because its header is unreadable. Pass a file name to --output",
-            )
+            Failure::local("cannot name the backup, because its header is unreadable")
+                .advise("Pass a file name to --output")
         })?;
         let time = Timestamp::from_millisecond(header.time_ms).unwrap_or_default().strftime(TIME_FORMAT);
         let path = output.join(backup_name::of(&prefix, time, &header.group));
@@ -127,10 +126,13 @@ fn follow_link(output: &Path) -> Result<PathBuf> {
     let shown = &output.display().to_string();
     output.canonicalize().map_err(|cause| {
         Failure::local(format!(
-            "cannot follow the symbolic link {shown} to {}: {}. Check that the target's disk is mounted. \
-             Before the first backup to a file there, create that file: `touch {}`",
+            "cannot follow the symbolic link {shown} to {}: {}",
             target.display(),
-            plain(&cause),
+            plain(&cause)
+        ))
+        .advise(format!(
+            "Check that the target's disk is mounted. Before the first backup to a file there, create that \
+             file: `touch {}`",
             shell_word(shown)
         ))
     })
@@ -141,9 +143,8 @@ fn check_replaceable(path: &Path) -> Result {
     if is_replaceable(path).map_err(|cause| failed(&shown, cause))? {
         return Ok(());
     }
-    Err(Failure::local(format!(
-        "{shown} exists and is not a backup, so it was not replaced. Pass another file name to --output"
-    )))
+    Err(Failure::local(format!("{shown} exists and is not a backup, so it was not replaced"))
+        .advise("Pass another file name to --output"))
 }
 
 /// Whether `path` is absent, an empty file or an earlier backup. Any other file may be the only

@@ -188,10 +188,10 @@ impl<'a> ClusterFile<'a> {
         let (name, configured) = (self.cluster.name.as_str(), &session.cluster_name);
         if !configured.is_empty() && configured != name {
             return Err(Failure::other_cluster(format!(
-                "{} describes the cluster {name:?}, but `pi` is configured for the cluster {configured:?}. \
-                 Set PI_CONFIG to the file `config` that `pi-region generate` wrote",
+                "{} describes the cluster {name:?}, but `pi` is configured for the cluster {configured:?}",
                 self.path.display()
-            )));
+            ))
+            .advise("Set PI_CONFIG to the file `config` that `pi-region generate` wrote"));
         }
         Ok(session)
     }

@@ -38,8 +38,10 @@ pub(super) async fn check(new: Region<'_>) -> Result {
     let Some(other) = answers.into_iter().flatten().next() else { return Ok(()) };
 
     Err(Failure::local(format!(
-        "region {new} was not formed, because it would trust your credential, which {other} has disabled. Put an \
-         enabled operator into the nodes' configuration, restart them, and repeat the command as that operator: \
-         {GUIDE}"
+        "region {new} was not formed, because it would trust your credential, which {other} has disabled"
+    ))
+    .advise(format!(
+        "Put an enabled operator into the nodes' configuration, restart them, and repeat the command as \
+         that operator: {GUIDE}"
     )))
 }

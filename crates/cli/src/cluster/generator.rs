@@ -91,12 +91,13 @@ impl<'a> Generator<'a> {
         let Printed { out, err } = Printed::from(&output);
         let report: Report = serde_json::from_str(&out).map_err(|_| {
             Failure::local(format!(
-                "`pi-region {}` has ended with {}, and without a report: {}\nThe packages pi and pi-secrets on \
-                 this machine must have the same version. To compare them: `pi-region --version`",
+                "`pi-region {}` has ended with {}, and without a report: {}\n\
+                 The packages pi and pi-secrets on this machine must have the same version",
                 command[0],
                 output.status,
                 err.trim()
             ))
+            .advise("To compare them: `pi-region --version`")
         })?;
 
         let warnings: String = report.warnings.iter().map(|text| format!("warning: {text}\n")).collect();

@@ -89,13 +89,16 @@ async fn announce(args: &ClusterHistoryArgs, session: &Session) -> Result {
     }
     if !session.cx.interactive() {
         return Err(Failure::usage(
-            "turning history off needs a confirmation, but standard input is not a terminal. Nothing was \
-             changed. To confirm, add --yes",
-        ));
+            "turning history off needs a confirmation, but standard input is not a terminal",
+        )
+        .no_effect()
+        .advise("To confirm, add --yes"));
     }
 
     if !session.cx.confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", "))) {
-        return Err(Failure::local("nothing was changed. To skip the question, add --yes"));
+        return Err(Failure::local("the change was not confirmed")
+            .no_effect()
+            .advise("To skip the question, add --yes"));
     }
     Ok(())
 }

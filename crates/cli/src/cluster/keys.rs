@@ -89,9 +89,10 @@ async fn rotate_region(region: Region<'_>, no_wait: bool) -> Result {
     // The request is idempotent only if it names the currently active seed.
     if before.active_seed.is_empty() {
         return Err(Failure::local(format!(
-            "region {region} has no encryption seed to rotate yet ({}). Try again shortly",
+            "region {region} has no encryption seed to rotate yet ({})",
             before.seal.unwrap_or_default().detail
-        )));
+        ))
+        .advise("Try again shortly"));
     }
 
     let request = RotateKeyRequest { region: region.to_string(), expect_active_seed: before.active_seed };

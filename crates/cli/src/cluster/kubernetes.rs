@@ -57,7 +57,8 @@ pub(super) fn explain_policy(failure: Failure) -> Failure {
         return failure;
     }
     Failure::local(format!(
-        "{text}\nThe chart creates that cluster-wide policy to keep a retired CA from coming back. If you may not, \
-         add `protectCa: false` to your values, and repeat the command ({GUIDES}/kubernetes-keys.md#replace-the-ca)"
+        "{text}\nThe chart creates that cluster-wide policy to keep a retired CA from coming back"
     ))
+    .advise("If you may not, add `protectCa: false` to your values, and repeat the command")
+    .guide("operating/kubernetes-keys.md#replace-the-ca")
 }

@@ -16,9 +16,8 @@ const PROGRAM: &str = "pi-region";
 pub(super) fn description<T: DeserializeOwned>(printed: &Printed) -> Result<T> {
     let json = printed.out.lines().rfind(|line| line.starts_with('{') || *line == "null");
     serde_json::from_str(json.ok_or_else(|| printed.instead_of(PROGRAM))?).map_err(|cause| {
-        Failure::local(format!(
-            "cannot read the output of `pi-region describe`: {cause}. Install the same version of pi and pi-region"
-        ))
+        Failure::local(format!("cannot read the output of `pi-region describe`: {cause}"))
+            .advise("Install the same version of pi and pi-region")
     })
 }
 
@@ -43,9 +42,7 @@ pub(super) async fn run(command: &mut Command) -> Result<Printed> {
 /// Runs a [`command`], whatever its exit code.
 pub(super) async fn output(command: &mut Command) -> Result<Output> {
     program::output(command, tokio::io::empty(), |_| {}).await.map_err(|cause| {
-        Failure::local(format!(
-            "cannot run pi-region: {}. Install the package pi-secrets on this machine, too. It starts no server",
-            pi_client::plain(&cause)
-        ))
+        Failure::local(format!("cannot run pi-region: {}", pi_client::plain(&cause)))
+            .advise("Install the package pi-secrets on this machine, too. It starts no server")
     })
 }

@@ -42,11 +42,8 @@ impl Printed {
 
     /// The error for a login that has succeeded without the output of `command`.
     pub(super) fn instead_of(&self, command: &str) -> Failure {
-        Failure::local(format!(
-            "the login printed {:?} instead of the result of `{command}`. Set a user in ~/.ssh/config \
-             who may run commands",
-            self.all()
-        ))
+        Failure::local(format!("the login printed {:?} instead of the result of `{command}`", self.all()))
+            .advise("Set a user in ~/.ssh/config who may run commands")
     }
 }
 
@@ -111,7 +108,8 @@ async fn run_fed(
     };
     let output = output.map_err(|cause| {
         let (program, cause) = (command.as_std().get_program().display(), pi_client::plain(&cause));
-        Failure::local(format!("cannot run {program}: {cause}. Install {program}, and put it on PATH"))
+        Failure::local(format!("cannot run {program}: {cause}"))
+            .advise(format!("Install {program}, and put it on PATH"))
     })?;
 
     let printed = Printed::from(&output);

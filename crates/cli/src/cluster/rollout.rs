@@ -212,11 +212,10 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
     chart_variable("CHART_IMAGE", cx)?;
-    let release = Values::from_variables(|name| cx.var(name).map(str::to_owned)).map_err(Failure::local)?;
+    let release = Values::from_variables(|name| cx.var(name).map(str::to_owned))?;
     let judge = async || {
         let deployed = read_deployed(file, region, &release, &namespace, cx).await?;
-        let verdict =
-            rules::judge(file, region, &release, &deployed, Timestamp::now()).map_err(Failure::local)?;
+        let verdict = rules::judge(file, region, &release, &deployed, Timestamp::now())?;
         if !matches!(verdict, Verdict::StartAgain) {
             // No release waits for a region that is down.
             if deployed.pods.values().any(|pod| pod.serves) {
@@ -232,7 +231,7 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let revision = Revision::take_over(&namespace, cx).await?;
     let mut verdict = judge().await?;
     if revision.stop_earlier_rollouts(cx).await? {
-        let stopped = "However, the previous release's unfinished Job was stopped. Deploy again to finish it";
+        let stopped = "The previous release's unfinished Job was stopped. Deploy again to finish it";
         verdict = judge().await.map_err(|failure| Failure::local(format!("{failure}\n{stopped}")))?;
     }
 

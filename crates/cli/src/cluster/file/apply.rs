@@ -25,7 +25,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
         let target = FileRegion::open(file, region, cx).await?;
         match target.observe(&mut RetryDeadline::new(file.wait), cx).await {
             Ok(seen) => {
-                let refused = |refusal| Failure::local(target.refused(&refusal) + "\nNothing was changed");
+                let refused = |refusal| Failure::local(target.refused(&refusal)).no_effect();
                 let changes = plan::all(region, &seen).map_err(refused)?;
                 checked.push((target, seen, changes));
             }

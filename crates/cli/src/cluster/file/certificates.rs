@@ -79,9 +79,12 @@ impl ClusterFile<'_> {
             // The command may be replacing an expired CA.
             Err(Error::Expired(..) | Error::NotYetValid(..)) => Ok(None),
             Err(error) if Self::is_configured(cx) => Err(Failure::local(format!(
-                "cannot use the CA file in the configuration of `pi`: {}\nCorrect the file, or choose another \
-                 with `pi config set-cluster {} --certificate-authority FILE --config {}`",
-                causes::text(&error),
+                "cannot use the CA file in the configuration of `pi`: {}",
+                causes::text(&error)
+            ))
+            .advise(format!(
+                "\nCorrect the file, or choose another with `pi config set-cluster {} \
+                 --certificate-authority FILE --config {}`",
                 self.cluster.name,
                 pi_types::terminal::shell_path(&config::path(cx).unwrap_or_default())
             ))),

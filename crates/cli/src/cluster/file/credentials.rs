@@ -69,13 +69,16 @@ async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path
         let stored = fetch::stored(session.region(&region.name), Some(tenant)).await?;
         if !stored.iter().any(|credential| credential.access_key_id == access_key) {
             return Err(Failure::local(format!(
-                "{path} exists, but tenant {tenant} has no such credential in region {name}. If another region \
-                 has it: `pi credential copy {access_key} --from OTHER -r {name}`. If an earlier run was \
-                 interrupted, register it: `pi credential create --resume {}`. For a new credential, move \
-                 the file away and repeat the command",
-                shell_path(path),
+                "{path} exists, but tenant {tenant} has no such credential in region {name}",
                 name = region.name,
                 path = path.display()
+            ))
+            .advise(format!(
+                "If another region has it: `pi credential copy {access_key} --from OTHER -r {name}`. If an \
+                 earlier run was interrupted, register it: `pi credential create --resume {}`. For a new \
+                 credential, move the file away and repeat the command",
+                shell_path(path),
+                name = region.name
             )));
         }
     }

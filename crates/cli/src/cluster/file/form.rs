@@ -51,7 +51,9 @@ pub(crate) async fn run(
     cx: &Context,
 ) -> Result {
     if forming == Forming::Again && cx.global.region.len() != 1 {
-        return Err(Failure::usage("--again works on one region at a time. Specify it with -r REGION"));
+        return Err(
+            Failure::usage("--again works on one region at a time").advise("Specify it with -r REGION")
+        );
     }
     routes::wait_until(Need::Knows, file, cx).await?;
     routes::warn_of_outdated(file, cx).await;
@@ -144,8 +146,11 @@ async fn confirm(
 
     Err(Failure::local(format!(
         "region {name} is not new ({evidence}), but the nodes that answer have no data. It was not formed \
-         again. {RESTORE}. To give up all its secrets and start empty: `pi cluster form -f {} --again -r \
-         {name}`",
+         again. {RESTORE}",
+        name = region.name
+    ))
+    .advise(format!(
+        "To give up all its secrets and start empty: `pi cluster form -f {} --again -r {name}`",
         file.quoted_path(),
         name = region.name
     )))

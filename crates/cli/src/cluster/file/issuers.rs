@@ -91,18 +91,23 @@ fn refusal(region: &Region, users: &[Credential], cx: &Context) -> Failure {
         names.push(format!("and {} more", users.len() - NAMES_MAX));
     }
 
-    let text = format!(
-        "region {name} would lose the issuer(s) {}, which these enabled credentials use: {}. Nothing was \
-         changed.\n\
-         If this is an earlier cluster file or a rollback, return to the latest file.\n\
-         To remove an issuer, first end the access of its credentials, so that no earlier file can bring it \
-         back: `pi credential disable {keys} -r {name}`. Then repeat the change",
+    let name = &region.name;
+    let cause = format!(
+        "region {name} would lose the issuer(s) {}, which these enabled credentials use: {}",
         Vec::from_iter(issuers).join(", "),
-        names.join(", "),
-        name = region.name
+        names.join(", ")
+    );
+    let advice = format!(
+        "\nIf this is an earlier cluster file or a rollback, return to the latest file.\n\
+         To remove an issuer, first end the access of its credentials, so that no earlier file can bring it \
+         back: `pi credential disable {keys} -r {name}`. Then repeat the change"
     );
 
     // A printed error gets only the typed options, which lack the `config` beside the cluster file.
-    let completed = cx.typed.complete_quoted(&text, Audience::User);
-    Failure::local(if completed.contains(" --config ") { completed } else { text })
+    let completed = cx.typed.complete_quoted(&advice, Audience::User);
+    Failure::local(cause).no_effect().advise(if completed.contains(" --config ") {
+        completed
+    } else {
+        advice
+    })
 }

@@ -64,12 +64,10 @@ impl Losses {
         if self.0.is_empty() {
             return Ok(());
         }
-        Err(Failure::local(format!(
-            "{}. Nothing was changed.\n\
-             If your files are from an earlier commit, get the latest ones. To make this change on purpose, repeat \
-             the command with --force",
-            Vec::from_iter(self.0).join(", and ")
-        )))
+        Err(Failure::local(Vec::from_iter(self.0).join(", and ")).no_effect().advise(
+            "\nIf your files are from an earlier commit, get the latest ones. To make this change on \
+             purpose, repeat the command with --force",
+        ))
     }
 }
 
@@ -102,11 +100,14 @@ impl ClusterFile<'_> {
             None => format!(", which a new `{CONFIG}` then uses"),
         };
         Err(Failure::local(format!(
-            "cannot check whether clients accept the changed {}, because the configuration of `pi` trusts only the \
-             cluster's own CA. Nothing was changed.\n\
-             Write that CA and the certificate's root CA into {trusted}{set} ({GUIDE}). To continue without the \
-             check, add --force",
+            "cannot check whether clients accept the changed {}, because the configuration of `pi` trusts \
+             only the cluster's own CA",
             self.user_certificate_path(gateway).unwrap_or_default()
+        ))
+        .no_effect()
+        .advise(format!(
+            "\nWrite that CA and the certificate's root CA into {trusted}{set} ({GUIDE}). To continue \
+             without the check, add --force"
         )))
     }
 }

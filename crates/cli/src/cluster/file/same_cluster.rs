@@ -37,15 +37,17 @@ impl ClusterFile<'_> {
 
         let is_from_variable = cx.global.config.is_none() && cx.var("PI_CONFIG").is_some();
         Err(Failure::other_cluster(format!(
-            "{}{}{} leads to another cluster than {} describes: the nodes of its region {} trust no CA of {}. To use \
-             the file's cluster: `export PI_CONFIG={}`. If it is the right cluster, `keys` is outdated: get the \
-             latest copy, or see /usr/share/doc/pi-secrets/operating/emergencies.md",
+            "{}{}{} leads to another cluster than {} describes: the nodes of its region {} trust no CA of {}",
             if is_from_variable { "PI_CONFIG=" } else { "the configuration " },
             config::path(cx).unwrap_or_default().display(),
             cx.var("PI_SERVER").map(|server| format!(" with PI_SERVER={server}")).unwrap_or_default(),
             self.path.display(),
             status.region,
-            self.keys().dir.display(),
+            self.keys().dir.display()
+        ))
+        .advise(format!(
+            "To use the file's cluster: `export PI_CONFIG={}`. If it is the right cluster, `keys` is \
+             outdated: get the latest copy, or see /usr/share/doc/pi-secrets/operating/emergencies.md",
             shell_path(&std::path::absolute(self.beside(layout::CONFIG)).unwrap_or_default())
         )))
     }

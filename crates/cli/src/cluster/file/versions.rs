@@ -31,10 +31,13 @@ pub(crate) async fn check(file: &ClusterFile<'_>, region: &Region, cx: &Context)
     }
 
     Err(Failure::local(format!(
-        "region {} has servers older than {previous}, which this release cannot work beside: {}. First upgrade \
-         them to {previous}, with that release's packages: {GUIDE}",
+        "region {} has servers older than {previous}, which this release cannot work beside: {}",
         region.name,
         servers.join(", "),
+        previous = Series::PREVIOUS
+    ))
+    .advise(format!(
+        "First upgrade them to {previous}, with that release's packages: {GUIDE}",
         previous = Series::PREVIOUS
     )))
 }

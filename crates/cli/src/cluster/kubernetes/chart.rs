@@ -54,10 +54,9 @@ impl Chart {
     ) -> Result<Self> {
         let values = Vec::from_iter(kubernetes.values().iter().map(|name| file.beside(name)));
         if let Some(missing) = values.iter().find(|path| !path.exists()) {
-            return Err(Failure::local(format!(
-                "{} does not exist. Write the chart's values there, at least the line `image: \
-                 REGISTRY/pi-secrets:{}`, or name other files in `regions.{}.kubernetes.values`",
-                missing.display(),
+            return Err(Failure::local(format!("{} does not exist", missing.display())).advise(format!(
+                "Write the chart's values there, at least the line `image: REGISTRY/pi-secrets:{}`, or name \
+                 other files in `regions.{}.kubernetes.values`",
                 env!("CARGO_PKG_VERSION"),
                 region.name
             )));

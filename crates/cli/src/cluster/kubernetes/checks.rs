@@ -86,11 +86,12 @@ impl Release<'_> {
             && request.earlier_keys == EarlierKeys::Restore
             && checked.rendered.of_kind(POLICY).count() > 0
         {
-            return Err(Failure::local(format!(
-                "the value `protectCa` would refuse the earlier CA. Nothing was changed. Get the latest `keys`. If \
-                 no copy is left, set `protectCa: false`. {}",
-                self.how_to_delete_policy()
-            )));
+            return Err(Failure::local("the value `protectCa` would refuse the earlier CA")
+                .no_effect()
+                .advise(format!(
+                    "Get the latest `keys`. If no copy is left, set `protectCa: false`. {}",
+                    self.how_to_delete_policy()
+                )));
         }
         if request.overrides.hold.is_none() {
             self.check_values_hold_nothing(&checked.rendered)?;
@@ -105,9 +106,7 @@ impl Release<'_> {
                 let policy =
                     if has_earlier_ca { format!("\n{}", self.how_to_delete_policy()) } else { String::new() };
                 let refused = self.failed("apply the Secrets", &failure);
-                Failure::local(
-                    request.preview.of_originals(&format!("{refused}\nNothing was changed{policy}")),
-                )
+                Failure::local(request.preview.of_originals(&refused.to_string())).no_effect().advise(policy)
             })?;
         }
         Ok(checked)
@@ -120,12 +119,15 @@ impl Release<'_> {
                 if request.earlier_keys == EarlierKeys::Restore && !request.is_forced =>
             {
                 Err(Failure::local(format!(
-                    "{} is outdated: in {}, it {undone}. Nothing was changed. Get the latest copy of that \
-                     directory. If none is left, add --force. Clients then need its file ca/ca.crt, and a CA that \
-                     had leaked must be replaced again",
+                    "{} is outdated: in {}, it {undone}",
                     self.file.keys().dir.display(),
                     self.kubectl
-                )))
+                ))
+                .no_effect()
+                .advise(
+                    "Get the latest copy of that directory. If none is left, add --force. Clients then need \
+                     its file ca/ca.crt, and a CA that had leaked must be replaced again",
+                ))
             }
             Direction::Back(undone) | Direction::Outdated(undone)
                 if request.earlier_keys == EarlierKeys::Restore =>
@@ -158,8 +160,12 @@ impl Release<'_> {
             Direction::Forward => Ok(false),
             Direction::Back(_) if request.earlier_keys == EarlierKeys::StepBack => Ok(true),
             Direction::Back(undone) => Err(Failure::local(format!(
-                "{} {undone}, because the rotation was abandoned. Nothing was changed. To take this step back: {}{}",
-                keys.display(),
+                "{} {undone}, because the rotation was abandoned",
+                keys.display()
+            ))
+            .no_effect()
+            .advise(format!(
+                "To take this step back: {}{}",
                 self.deploy(" --step-back"),
                 match self.applier {
                     Applier::Helm(_) => "",
@@ -167,10 +173,14 @@ impl Release<'_> {
                 }
             ))),
             Direction::Outdated(undone) => Err(Failure::local(format!(
-                "{} is outdated: in {}, it {undone}. Nothing was changed. Get the latest copy of that directory. \
-                 If none is left: {GUIDES}/kubernetes-keys.md#get-the-keys-from-the-secrets",
+                "{} is outdated: in {}, it {undone}",
                 keys.display(),
                 self.kubectl
+            ))
+            .no_effect()
+            .advise(format!(
+                "Get the latest copy of that directory. If none is left: \
+                 {GUIDES}/kubernetes-keys.md#get-the-keys-from-the-secrets"
             ))),
         }
     }
@@ -213,11 +223,12 @@ impl Release<'_> {
         self.check_none_is_pending(&history)?;
         if history.is_empty() && !self.objects.nodes().is_empty() && !request.takes_over {
             return Err(Failure::local(format!(
-                "Helm has installed the nodes in {}, but finds no record of that release, so it would drop the \
-                 release's values and skip the chart's hook. Nothing was changed. Set HELM_DRIVER as in the \
-                 installation. If the records were deleted, add --take-over",
+                "Helm has installed the nodes in {}, but finds no record of that release, so it would drop \
+                 the release's values and skip the chart's hook",
                 self.kubectl
-            )));
+            ))
+            .no_effect()
+            .advise("Set HELM_DRIVER as in the installation. If the records were deleted, add --take-over"));
         }
 
         let rendered = helm.try_upgrade(&self.chart, request.preview.dir(), &request.overrides, lookup).await;
@@ -233,10 +244,13 @@ impl Release<'_> {
         let lost = lost_values(&previous.values, &rendered.values, "");
         if deployed["description"] != DESCRIPTION && !lost.is_empty() && !request.takes_over {
             return Err(Failure::local(format!(
-                "the Helm release in {} has values that your files lack: {}. Nothing was changed. Add those that \
-                 you need to {}. To see them: {}. To drop them, add --take-over",
+                "the Helm release in {} has values that your files lack: {}",
                 self.kubectl,
-                lost.join(", "),
+                lost.join(", ")
+            ))
+            .no_effect()
+            .advise(format!(
+                "Add those that you need to {}. To see them: {}. To drop them, add --take-over",
                 self.chart.values_files(),
                 self.chart.advice("get values", &format!("--revision {}", deployed["revision"]))
             )));
@@ -251,10 +265,13 @@ impl Release<'_> {
         let mut workloads = self.objects.of_nodes(STATEFUL_SET).into_values().chain(self.objects.gateways());
         let Some(tool) = workloads.find_map(other_applier) else { return Ok(()) };
         Err(Failure::local(format!(
-            "{tool} has applied the chart in {}, so Helm must not change it. Nothing was changed. Add \
-             `kubernetes.gitops = true` below [regions.{}] in {}, or get the latest version of that file. To \
-             return to Helm: {GUIDES}/kubernetes-gitops.md#return-to-helm",
-            self.kubectl,
+            "{tool} has applied the chart in {}, so Helm must not change it",
+            self.kubectl
+        ))
+        .no_effect()
+        .advise(format!(
+            "Add `kubernetes.gitops = true` below [regions.{}] in {}, or get the latest version of that \
+             file. To return to Helm: {GUIDES}/kubernetes-gitops.md#return-to-helm",
             self.region.name,
             self.file.path.display()
         )))
@@ -268,10 +285,14 @@ impl Release<'_> {
         };
         let (revision, status) = (&pending["revision"], text(&pending["status"]));
         Err(Failure::local(format!(
-            "revision {revision} of the Helm release in {} is {status}, so another Helm command is running, or was \
-             killed. Nothing was changed. If none is running, also on a colleague's machine, delete that \
-             revision's record, and repeat the command: {}",
-            self.kubectl,
+            "revision {revision} of the Helm release in {} is {status}, so another Helm command is running, \
+             or was killed",
+            self.kubectl
+        ))
+        .no_effect()
+        .advise(format!(
+            "If none is running, also on a colleague's machine, delete that revision's record, and repeat \
+             the command: {}",
             self.kubectl.advice(&format!("delete secret sh.helm.release.v1.{}.v{revision}", self.chart.name))
         )))
     }
@@ -279,9 +300,7 @@ impl Release<'_> {
     fn does_not_render(&self, failure: &Failure, preview: &Preview) -> Failure {
         let (name, files) = (&self.region.name, self.chart.values_files());
         let cause = preview.of_originals(&failure.to_string());
-        Failure::local(format!(
-            "cannot render the chart for region {name} with {files}: {cause}\nNothing was changed"
-        ))
+        Failure::local(format!("cannot render the chart for region {name} with {files}: {cause}")).no_effect()
     }
 
     /// Applies the rules of the chart's hook now. The hook itself would refuse only after the
@@ -290,8 +309,7 @@ impl Release<'_> {
         let hooks = checked.rendered.of_app(JOB, HOOK);
         let variables = hooks.iter().flat_map(|job| items(&pod_spec(job)["containers"][0]["env"]));
         let variables = BTreeMap::from_iter(variables.map(|it| (text(&it["name"]), text(&it["value"]))));
-        let values = Values::from_variables(|name| variables.get(name).map(|value| (*value).to_owned()));
-        let values = values.map_err(Failure::local)?;
+        let values = Values::from_variables(|name| variables.get(name).map(|value| (*value).to_owned()))?;
 
         let listed =
             |kind| self.objects.of_nodes(kind).into_iter().map(|(id, it)| (id, it.clone())).collect();
@@ -312,7 +330,7 @@ impl Release<'_> {
         }
 
         let verdict = rules::judge(self.file, self.region, &values, &deployed, jiff::Timestamp::now());
-        verdict.map(drop).map_err(|refusal| Failure::local(format!("in {}, {refusal}", self.kubectl)))
+        verdict.map(drop).map_err(|refusal| refusal.at(format!("in {}", self.kubectl)))
     }
 }
 

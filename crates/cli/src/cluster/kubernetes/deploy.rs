@@ -29,7 +29,7 @@ use crate::failure::{Failure, Result};
 /// Runs the command.
 pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context) -> Result {
     if !args.hold.is_empty() && file.has_several_regions {
-        return Err(Failure::usage("--hold is for one region. Specify that region with -r REGION"));
+        return Err(Failure::usage("--hold is for one region").advise("Specify that region with -r REGION"));
     }
 
     let mut places = Vec::new();

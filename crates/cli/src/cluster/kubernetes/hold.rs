@@ -24,9 +24,13 @@ impl Release<'_> {
             return Ok(());
         }
         Err(Failure::local(format!(
-            "region {name} serves in {}, so it needs no recovery, and no node was held. Replace a lost node without \
-             --hold. To replace the region's data: `pi cluster restore -f {} -r {name} BACKUP`",
+            "region {name} serves in {}, so it needs no recovery, and no node was held",
             self.kubectl,
+            name = self.region.name
+        ))
+        .advise(format!(
+            "Replace a lost node without --hold. To replace the region's data: `pi cluster restore -f {} -r \
+             {name} BACKUP`",
             self.file.quoted_path(),
             name = self.region.name
         )))
@@ -36,9 +40,12 @@ impl Release<'_> {
     pub(super) fn check_values_hold_nothing(&self, rendered: &Objects) -> Result {
         if !rendered.held_nodes().is_empty() {
             return Err(Failure::local(format!(
-                "the values of region {} set `hold`, with which no Job changes the nodes. Nothing was changed. \
-                 Remove that line from {}. For a recovery, pass --hold ID instead",
-                self.region.name,
+                "the values of region {} set `hold`, with which no Job changes the nodes",
+                self.region.name
+            ))
+            .no_effect()
+            .advise(format!(
+                "Remove that line from {}. For a recovery, pass --hold ID instead",
                 self.chart.values_files()
             )));
         }

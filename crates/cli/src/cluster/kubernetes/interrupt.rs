@@ -34,5 +34,6 @@ pub(super) async fn until_interrupted<T>(
 
 /// The error of an interrupted command.
 pub(super) fn interrupted() -> Failure {
-    Failure::local("interrupted. A rollout that has begun continues. To finish, run the same command again")
+    Failure::local("interrupted. A rollout that has begun continues")
+        .advise("To finish, run the same command again")
 }

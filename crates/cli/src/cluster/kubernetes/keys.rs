@@ -87,9 +87,8 @@ pub(super) fn check_same_installation(
         None if knows_a_ca => return Ok(()),
         None => format!("belongs to another installation: it trusts no CA of {}", file.keys().dir.display()),
     };
-    Err(Failure::local(format!(
-        "{kubectl} {found}. Nothing was changed.\n\
-         If that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{}], or add \
+    Err(Failure::local(format!("{kubectl} {found}")).no_effect().advise(format!(
+        "\nIf that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{}], or add \
          --kube-context NAME. If it is the right one, run the command in the directory with that \
          installation's `keys`.\n\
          If the namespace has got the wrong keys: {GUIDES}/kubernetes-keys.md#repair-a-wrong-installation",

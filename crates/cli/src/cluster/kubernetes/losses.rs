@@ -94,10 +94,12 @@ impl Release<'_> {
         let names = [&gateway.host].into_iter().chain(&file.cluster.gateway_names).map(Host::as_str);
         match Verdict::of(&cas, &chain, &Vec::from_iter(names)) {
             Verdict::Trusted => Ok(()),
-            Verdict::Refused(cause) => Err(Failure::local(format!(
-                "clients would refuse {path}: {cause}\nNothing was changed. Correct the certificate, or put back the \
-                 one that the gateways use, with its key. Then repeat the command"
-            ))),
+            Verdict::Refused(cause) => {
+                Err(Failure::local(format!("clients would refuse {path}: {cause}")).no_effect().advise(
+                    "Correct the certificate, or put back the one that the gateways use, with its key. Then \
+                     repeat the command",
+                ))
+            }
             Verdict::Unverifiable => {
                 cx.warn(&format!(
                     "cannot check whether clients accept {path}, because the configuration of `pi` has only the \
@@ -117,9 +119,13 @@ impl Release<'_> {
             return Ok(());
         }
         Err(Failure::local(format!(
-            "{path} is valid for {host}, which the chart's Jobs dial. They trust only the cluster's CA, so no later \
-             upgrade would reach a node. Nothing was changed. Get a certificate without that name \
-             ({GUIDES}/kubernetes-keys.md#use-a-public-certificate), or add --force"
+            "{path} is valid for {host}, which the chart's Jobs dial. They trust only the cluster's CA, so \
+             no later upgrade would reach a node"
+        ))
+        .no_effect()
+        .advise(format!(
+            "Get a certificate without that name ({GUIDES}/kubernetes-keys.md#use-a-public-certificate), or \
+             add --force"
         )))
     }
 }

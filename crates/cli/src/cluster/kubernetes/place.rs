@@ -48,12 +48,12 @@ pub(super) async fn connect(
         check_helm_context(&kubectl, cx)?;
     }
     if let Err(failure) = kubectl.log_in().await {
-        return Err(Failure::local(format!(
-            "cannot read region {} in {kubectl}: {failure}\nNothing was changed. Log in, or remove the cause that \
-             kubectl has printed above, and repeat the command{}",
-            region.name,
-            only_another(file)
-        )));
+        return Err(Failure::local(format!("cannot read region {} in {kubectl}: {failure}", region.name))
+            .no_effect()
+            .advise(format!(
+                "Log in, or remove the cause that kubectl has printed above, and repeat the command{}",
+                only_another(file)
+            )));
     }
     Ok(kubectl)
 }
@@ -65,13 +65,13 @@ pub(super) fn cannot_read(
     kubectl: &Kubectl,
     failure: &Failure,
 ) -> Failure {
-    Failure::local(format!(
-        "cannot read region {} in {kubectl}: {failure}\nNothing was changed. The command needs the permissions of \
-         that namespace's administrator. To try them: {}{}",
-        region.name,
-        kubectl.advice("get pods,secrets"),
-        only_another(file)
-    ))
+    Failure::local(format!("cannot read region {} in {kubectl}: {failure}", region.name)).no_effect().advise(
+        format!(
+            "The command needs the permissions of that namespace's administrator. To try them: {}{}",
+            kubectl.advice("get pods,secrets"),
+            only_another(file)
+        ),
+    )
 }
 
 fn only_another(file: &ClusterFile<'_>) -> &'static str {
@@ -83,9 +83,12 @@ fn check_helm_arguments(file: &ClusterFile<'_>, words: &[OsString]) -> Result {
     let by_tool = file.cluster.in_kubernetes().find(|(_, kubernetes)| kubernetes.gitops);
     if let Some((region, _)) = by_tool.filter(|_| !words.is_empty()) {
         return Err(Failure::usage(format!(
-            "the arguments after -- are for `helm upgrade`, which does not run for region {}, because it has \
-             `kubernetes.gitops`. Leave them out, and write any values into the values files{}",
-            region.name,
+            "the arguments after -- are for `helm upgrade`, which does not run for region {}, because it \
+             has `kubernetes.gitops`",
+            region.name
+        ))
+        .advise(format!(
+            "Leave them out, and write any values into the values files{}",
             only_another(file)
         )));
     }
@@ -102,11 +105,10 @@ fn check_helm_arguments(file: &ClusterFile<'_>, words: &[OsString]) -> Result {
         let is_short =
             option.strip_prefix('-').is_some_and(|letters| letters.trim_start_matches('i').starts_with('n'));
         if option == "--namespace" || is_short {
-            return Err(Failure::usage(format!(
-                "a namespace after -- would reach only Helm, and not kubectl, which applies the keys. Set \
-                 `kubernetes.namespace` in {} instead",
-                file.path.display()
-            )));
+            return Err(Failure::usage(
+                "a namespace after -- would reach only Helm, and not kubectl, which applies the keys",
+            )
+            .advise(format!("Set `kubernetes.namespace` in {} instead", file.path.display())));
         }
     }
     Ok(())
@@ -117,9 +119,9 @@ fn check_helm_variables(cx: &Context) -> Result {
     let is_set = |name: &&str| cx.var(name).is_some_and(|value| value != "false");
     let Some(name) = HELM_VARIABLES.into_iter().find(is_set) else { return Ok(()) };
     Err(Failure::usage(format!(
-        "the variable {name} would reach only Helm, and not kubectl, which applies the keys. Unset it. \
-         {USE_KUBECONFIG}"
-    )))
+        "the variable {name} would reach only Helm, and not kubectl, which applies the keys"
+    ))
+    .advise(format!("Unset it. {USE_KUBECONFIG}")))
 }
 
 /// Refuses to guess between Helm's default context and kubectl's.
@@ -128,9 +130,9 @@ fn check_helm_context(kubectl: &Kubectl, cx: &Context) -> Result {
         return Ok(());
     };
     Err(Failure::usage(format!(
-        "the variable HELM_KUBECONTEXT names the context {other}, but kubectl would act in {kubectl}. Choose the \
-         context with `kubernetes.context` in the cluster file, or with --kube-context NAME"
-    )))
+        "the variable HELM_KUBECONTEXT names the context {other}, but kubectl would act in {kubectl}"
+    ))
+    .advise("Choose the context with `kubernetes.context` in the cluster file, or with --kube-context NAME"))
 }
 
 /// The context of `--kube-context` or of the cluster file. `None` for kubectl's current one.
@@ -140,15 +142,21 @@ fn choose_context<'c>(
     args: &'c KubernetesArgs,
 ) -> Result<Option<&'c str>> {
     if args.kube_context.is_some() && file.has_several_regions {
-        return Err(Failure::usage("--kube-context is for one region. Specify that region with -r REGION"));
+        return Err(
+            Failure::usage("--kube-context is for one region").advise("Specify that region with -r REGION")
+        );
     }
 
     let context = args.kube_context.as_deref().or(kubernetes.context.as_deref());
     if context.is_none() && kubernetes.domain.is_some() {
         return Err(Failure::local(format!(
-            "region {name} has a `kubernetes.domain`, so it may run in another Kubernetes cluster than kubectl's \
-             current one. Add `kubernetes.context = \"NAME\"` below [regions.{name}] in {}. To list the names: \
-             `kubectl config get-contexts`",
+            "region {name} has a `kubernetes.domain`, so it may run in another Kubernetes cluster than \
+             kubectl's current one",
+            name = region.name
+        ))
+        .advise(format!(
+            "Add `kubernetes.context = \"NAME\"` below [regions.{name}] in {}. To list the names: `kubectl \
+             config get-contexts`",
             file.path.display(),
             name = region.name
         )));

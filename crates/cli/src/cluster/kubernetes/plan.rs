@@ -207,12 +207,17 @@ fn lasting(objects: &Objects) -> Objects {
 
 fn namespace_is_missing(release: &Release<'_>) -> Failure {
     Failure::local(format!(
-        "region {name} was formed, but {} does not exist. Nothing was changed.\n\
-         If that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{name}], or add \
-         --kube-context NAME.\n\
-         If the namespace is lost, its volumes may have survived ({GUIDES}/kubernetes-backups.md#if-the-namespace-is-lost). \
-         Otherwise: `pi cluster restore -f {} -r {name} BACKUP`",
+        "region {name} was formed, but {} does not exist",
         release.kubectl,
+        name = release.region.name
+    ))
+    .no_effect()
+    .advise(format!(
+        "\nIf that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{name}], or add \
+         --kube-context NAME.\n\
+         If the namespace is lost, its volumes may have survived \
+         ({GUIDES}/kubernetes-backups.md#if-the-namespace-is-lost). Otherwise: `pi cluster restore -f {} -r \
+         {name} BACKUP`",
         release.file.quoted_path(),
         name = release.region.name
     ))

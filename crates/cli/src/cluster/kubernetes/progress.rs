@@ -127,9 +127,9 @@ impl Release<'_> {
         let (name, list) = (&self.region.name, causes.list());
         if causes.present.iter().any(|cause| cause.kind == Kind::Refused) {
             return Err(Failure::local(format!(
-                "region {name} is installed, but its pods cannot start:{list}\nRemove the cause, and run {}",
-                self.deploy("")
-            )));
+                "region {name} is installed, but its pods cannot start:{list}"
+            ))
+            .advise(format!("\nRemove the cause, and run {}", self.deploy(""))));
         }
         if !list.is_empty() {
             let get = self.kubectl.advice("get pods");
@@ -213,7 +213,6 @@ impl Release<'_> {
 }
 
 fn replaced(job: &str) -> Failure {
-    Failure::local(format!(
-        "the Job {job} is gone, so another upgrade has replaced this one. Get the latest files, and repeat the command"
-    ))
+    Failure::local(format!("the Job {job} is gone, so another upgrade has replaced this one"))
+        .advise("Get the latest files, and repeat the command")
 }

@@ -109,11 +109,16 @@ impl<'a> Release<'a> {
             return Ok(());
         }
         Err(Failure::local(format!(
-            "region {name} answers with the nodes {:?}, but they do not run in {}. Nothing was changed.\n\
-             If that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{name}], or add \
-             --kube-context NAME. To move the region there, take a backup, uninstall the region, and restore it",
+            "region {name} answers with the nodes {:?}, but they do not run in {}",
             Vec::from_iter(seen.members.keys()),
             self.kubectl,
+            name = self.region.name
+        ))
+        .no_effect()
+        .advise(format!(
+            "\nIf that is the wrong Kubernetes cluster, set `kubernetes.context` below [regions.{name}], or \
+             add --kube-context NAME. To move the region there, take a backup, uninstall the region, and \
+             restore it",
             name = self.region.name
         )))
     }

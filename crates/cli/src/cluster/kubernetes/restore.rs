@@ -65,9 +65,9 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &RestoreArgs, cx: &Context
     // Loading keeps only the region that `-r` names, and fails if the file lacks it.
     let region = file.cluster.regions.values().next().expect("the file has the chosen region");
     if args.drill {
-        return Err(Failure::usage(format!(
-            "--drill is only for machines. To check that a backup is intact, and that its key opens it: `pi-region \
-             backup verify {} --key-file {}`. With a KMS, leave out --key-file",
+        return Err(Failure::usage("--drill is only for machines").advise(format!(
+            "To check that a backup is intact, and that its key opens it: `pi-region backup verify {} \
+             --key-file {}`. With a KMS, leave out --key-file",
             shell_path(args.backup()),
             shell_path(&file.keys().region(&region.name).join("seal.keys"))
         )));

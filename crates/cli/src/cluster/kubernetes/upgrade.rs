@@ -64,10 +64,9 @@ impl Release<'_> {
         helm.may_have_hook.set(false);
         let Err(cause) = deleted else { return failure };
         Failure::local(format!(
-            "{failure}\nThe chart's hook may still stop nodes, because it could not be deleted: {cause}\nTo delete \
-             it: {}",
-            self.kubectl.advice(&delete.join(" "))
+            "{failure}\nThe chart's hook may still stop nodes, because it could not be deleted: {cause}"
         ))
+        .advise(format!("\nTo delete it: {}", self.kubectl.advice(&delete.join(" "))))
     }
 
     /// Shows why pods do not run, for which Helm would wait without a message. Returns only if the

@@ -40,10 +40,11 @@ pub(super) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result<Vec<St
         );
     }
     Err(Failure::local(format!(
-        "{} server(s) keep their earlier settings or certificates, including any trust that the file removes. Do \
-         not restart them. Remove the causes above, and repeat the command",
+        "{} server(s) keep their earlier settings or certificates, including any trust that the file \
+         removes. Do not restart them",
         refusals.len()
-    )))
+    ))
+    .advise("Remove the causes above, and repeat the command"))
 }
 
 /// The names of the gateways that report to a region, but are not in the file.

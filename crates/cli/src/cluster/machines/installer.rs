@@ -129,10 +129,8 @@ impl<'a> Installer<'a> {
                 Unit::Running => {}
                 Unit::Disabled => return Err(machine.disabled(unit)),
                 Unit::Stopped => {
-                    return Err(Failure::local(format!(
-                        "{unit} has stopped. For the cause: `ssh {} sudo journalctl -u {unit}`",
-                        machine.host
-                    )));
+                    return Err(Failure::local(format!("{unit} has stopped"))
+                        .advise(format!("For the cause: `ssh {} sudo journalctl -u {unit}`", machine.host)));
                 }
             }
         }

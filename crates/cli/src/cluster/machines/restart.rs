@@ -56,15 +56,17 @@ type Stopped<'a> = BTreeSet<(&'a Host, &'static str)>;
 pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     let has_regions = !cx.global.region.is_empty();
     if args.gateways && has_regions {
-        return Err(Failure::usage("gateways serve all regions. Use either --gateways or -r"));
+        return Err(Failure::usage("gateways serve all regions").advise("Use either --gateways or -r"));
     }
     let file = &ClusterFile { manages_machines: true, ..ClusterFile::load(&args.file, args.wait, cx)? };
     if file.cluster.is_in_kubernetes() {
         return Err(Failure::usage(format!(
-            "{} describes a region in Kubernetes, and this command is for machines. To restart the servers, \
-             change an annotation in the values `node.podAnnotations` and `gateway.podAnnotations`, and run \
-             `pi cluster deploy -f {}`",
-            file.path.display(),
+            "{} describes a region in Kubernetes, and this command is for machines",
+            file.path.display()
+        ))
+        .advise(format!(
+            "To restart the servers, change an annotation in the values `node.podAnnotations` and \
+             `gateway.podAnnotations`, and run `pi cluster deploy -f {}`",
             file.quoted_path()
         )));
     }
@@ -134,11 +136,11 @@ async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Con
             && let Some(cause) = accepted::gateway_refusal(file, only, &status)
         {
             return Err(Failure::local(format!(
-                "{}: the only gateway has refused its files, so it would not start again: {cause}\nNo server was \
-                 restarted. Remove the cause, and run `pi cluster deploy -f {}`",
-                only.host,
-                file.quoted_path()
-            )));
+                "{}: the only gateway has refused its files, so it would not start again: {cause}\n\
+                 No server was restarted",
+                only.host
+            ))
+            .advise(format!("Remove the cause, and run `pi cluster deploy -f {}`", file.quoted_path())));
         }
     }
     Ok(())
@@ -150,14 +152,17 @@ async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Con
 async fn check_reconnects(file: &ClusterFile<'_>, host: &Host, gateways: &Gateways<'_>) -> Result {
     for region in file.cluster.regions.values().filter(|it| gateways.serving(it.name.as_str()) == [host]) {
         let contacts = region.contacts();
-        dial::check_any(contacts.iter().map(|address| (file.machine(host), address))).await.map_err(|cause| {
-            Failure::local(format!(
-                "{host}: the last gateway of region {} was not restarted, because its machine cannot connect to the \
-                 nodes at {}: {cause}. Check the firewall, and repeat the command",
-                region.name,
-                contacts.join(", ")
-            ))
-        })?;
+        dial::check_any(contacts.iter().map(|address| (file.machine(host), address))).await.map_err(
+            |cause| {
+                Failure::local(format!(
+                    "{host}: the last gateway of region {} was not restarted, because its machine cannot \
+                     connect to the nodes at {}: {cause}",
+                    region.name,
+                    contacts.join(", ")
+                ))
+                .advise("Check the firewall, and repeat the command")
+            },
+        )?;
     }
     Ok(())
 }
@@ -264,23 +269,23 @@ async fn restart_region(
 async fn check_members(target: &FileRegion<'_>, cx: &Context) -> Result {
     let FileRegion { file, region, .. } = target;
     let seen = target.observe(&mut RetryDeadline::new(file.wait), cx).await.map_err(|failure| {
-        Failure::local(format!(
-            "cannot ask region {} for a safe order: {failure}\nIf the gateways need the restart first: `pi \
-             cluster restart -f {} --gateways`. To restart nodes without asking the region: \
-             /usr/share/doc/pi-secrets/reference/machines.md",
-            region.name,
-            file.quoted_path()
-        ))
+        Failure::local(format!("cannot ask region {} for a safe order: {failure}", region.name)).advise(
+            format!(
+                "\nIf the gateways need the restart first: `pi cluster restart -f {} --gateways`. To \
+                 restart nodes without asking the region: /usr/share/doc/pi-secrets/reference/machines.md",
+                file.quoted_path()
+            ),
+        )
     })?;
 
     match plan::next(region, &seen) {
         Ok(None) => Ok(()),
         Ok(Some(_)) => Err(Failure::local(format!(
-            "region {} does not have the nodes of {} yet. First run `pi cluster deploy -f {}`",
+            "region {} does not have the nodes of {} yet",
             region.name,
-            file.path.display(),
-            file.quoted_path()
-        ))),
+            file.path.display()
+        ))
+        .advise(format!("First run `pi cluster deploy -f {}`", file.quoted_path()))),
         Err(refusal) => Err(Failure::local(target.refused(&refusal))),
     }
 }
@@ -313,10 +318,10 @@ async fn restart_unit(machine: Machine<'_>, unit: &str, server: &str, cx: &Conte
     cx.changes.record_setup();
     machine.systemctl(&["restart"], unit).await.map_err(|failure| {
         Failure::local(format!(
-            "{}: {server} did not return: {failure}\nNo further server was restarted. Remove the cause, for \
-             example with the previous packages, and repeat the command",
+            "{}: {server} did not return: {failure}\nNo further server was restarted",
             machine.host
         ))
+        .advise("Remove the cause, for example with the previous packages, and repeat the command")
     })
 }
 

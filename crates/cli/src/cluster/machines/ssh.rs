@@ -147,14 +147,15 @@ impl Machine<'_> {
         let Ok(output) = tokio::time::timeout(self.wait, program::output(&mut ssh, input, |_| {})).await
         else {
             return Err(Failure::local(format!(
-                "`{}` has not finished after {} s, and may still be running. Check the machine. To wait \
-                 longer, add --wait",
+                "`{}` has not finished after {} s, and may still be running",
                 words.join(" "),
                 self.wait.as_secs()
-            )));
+            ))
+            .advise("Check the machine. To wait longer, add --wait"));
         };
         let output = output.map_err(|cause| {
-            Failure::local(format!("cannot run ssh: {}. Install OpenSSH's client", pi_client::plain(&cause)))
+            Failure::local(format!("cannot run ssh: {}", pi_client::plain(&cause)))
+                .advise("Install OpenSSH's client")
         })?;
 
         let printed = Printed::from(&output);
@@ -224,9 +225,8 @@ impl Machine<'_> {
             return Err(printed.instead_of("systemctl show"));
         }
         if has("LoadState=not-found") {
-            return Err(Failure::local(format!(
-                "the unit {unit} is missing. Install the packages pi and pi-secrets on this machine"
-            )));
+            return Err(Failure::local(format!("the unit {unit} is missing"))
+                .advise("Install the packages pi and pi-secrets on this machine"));
         }
         Ok(if has("ActiveState=active") || has("ActiveState=reloading") {
             Unit::Running
@@ -239,9 +239,9 @@ impl Machine<'_> {
 
     /// The error for a server that should run, but is disabled.
     pub(super) fn disabled(self, unit: &str) -> Failure {
-        Failure::local(format!(
-            "{unit} is stopped and disabled. If a restore was interrupted, repeat it. Otherwise start the \
-             server: `ssh {} sudo systemctl enable --now {unit}`",
+        Failure::local(format!("{unit} is stopped and disabled")).advise(format!(
+            "If a restore was interrupted, repeat it. Otherwise start the server: `ssh {} sudo systemctl \
+             enable --now {unit}`",
             self.host
         ))
     }
@@ -249,10 +249,8 @@ impl Machine<'_> {
 
 /// The error for a machine whose `pi-region` lacks a subcommand or an option.
 pub(super) fn too_old() -> Failure {
-    Failure::local(format!(
-        "this machine's pi-region is too old for this command. Install the packages of {} there",
-        env!("CARGO_PKG_VERSION")
-    ))
+    Failure::local("this machine's pi-region is too old for this command")
+        .advise(format!("Install the packages of {} there", env!("CARGO_PKG_VERSION")))
 }
 
 /// The results of one step on several machines.
@@ -302,11 +300,12 @@ impl<'a, T> Outcomes<'a, T> {
             return Ok(done);
         }
         Err(Failure::local(format!(
-            "{} of {} machines failed: {}. Remove the causes above, and repeat the command",
+            "{} of {} machines failed: {}",
             failed.len(),
             failed.len() + done.len(),
             Vec::from_iter(failed).join(", ")
-        )))
+        ))
+        .advise("Remove the causes above, and repeat the command"))
     }
 }
 

@@ -22,10 +22,12 @@ impl Damage {
             return Ok(());
         }
         Err(Failure::local(format!(
-            "region {} is restored, but {} of its payloads do not open, so pulls with them fail. Ask the tenants \
-             to store those passwords again, or restore another backup with new node ids",
+            "region {} is restored, but {} of its payloads do not open, so pulls with them fail",
             region.name, self.0
-        )))
+        ))
+        .advise(
+            "Ask the tenants to store those passwords again, or restore another backup with new node ids",
+        ))
     }
 }
 

@@ -77,12 +77,14 @@ pub(crate) fn check_forced(region: &Region, args: &RestoreArgs, cause: &dyn Disp
         return Ok(());
     }
     Err(Failure::local(format!(
-        "region {} still has a leader, but no backup of it can be saved: {cause}\nThe region keeps running. \
-         Remove the cause, and repeat the command. If that is impossible, for example because no operator can \
-         log in, add --force. The restore then cannot be undone, and credentials that were revoked after the \
-         backup may work again",
+        "region {} still has a leader, but no backup of it can be saved: {cause}\nThe region keeps running",
         region.name
-    )))
+    ))
+    .advise(
+        "Remove the cause, and repeat the command. If that is impossible, for example because no operator \
+         can log in, add --force. The restore then cannot be undone, and credentials that were revoked \
+         after the backup may work again",
+    ))
 }
 
 impl Revocations<'_> {
@@ -162,9 +164,12 @@ impl Revocations<'_> {
         }
         if let Some(own) = self.own_key().filter(|own| report.revoked_operators.contains(&own.to_string())) {
             return Err(Failure::local(format!(
-                "your operator {own} was disabled or deleted, so the restored region would refuse it. No data was \
-                 restored. Repeat the command with the --config of an enabled operator. If no operator is left, \
-                 first configure a new one: steps 1 and 4 of {NO_OPERATOR}"
+                "your operator {own} was disabled or deleted, so the restored region would refuse it. No \
+                 data was restored"
+            ))
+            .advise(format!(
+                "Repeat the command with the --config of an enabled operator. If no operator is left, first \
+                 configure a new one: steps 1 and 4 of {NO_OPERATOR}"
             )));
         }
         self.print(&report.changes);
@@ -189,9 +194,8 @@ impl Revocations<'_> {
 
         let unwritable = |cause: io::Error| {
             let cause = pi_client::plain(&cause);
-            Failure::local(format!(
-                "cannot write a temporary file: {cause}. To choose another disk, set TMPDIR"
-            ))
+            Failure::local(format!("cannot write a temporary file: {cause}"))
+                .advise("To choose another disk, set TMPDIR")
         };
         let input = unnamed_file(&exchange::encode(listed)).map_err(unwritable)?;
         let mut copy = unnamed_file(&[]).map_err(unwritable)?;

@@ -20,9 +20,10 @@ use jiff::Timestamp;
 use pi_cluster_file::Region;
 
 use super::deployed::{Deployed, StatefulSet, unlisted};
-use super::values::{self, KEYS_GUIDE, Values};
-use super::{RESTORE_GUIDE, restore_steps};
+use super::restore_steps;
+use super::values::{self, Values};
 use crate::cluster::file::ClusterFile;
+use crate::failure::{Failure, Result};
 
 /// Refuses a held release, unless it restores or recovers the region. The old nodes may then be
 /// stopped.
@@ -32,7 +33,7 @@ pub(super) fn check(
     release: &Values,
     deployed: &Deployed,
     now: Timestamp,
-) -> Result<(), String> {
+) -> Result {
     check_same_region(region, deployed)?;
 
     // Either sign of a working region can be missing. The leader seems down if the gateway is
@@ -58,15 +59,16 @@ pub(super) fn check(
 }
 
 /// Refuses to stop the nodes of another region, which often have the same ids.
-fn check_same_region(region: &Region, deployed: &Deployed) -> Result<(), String> {
+fn check_same_region(region: &Region, deployed: &Deployed) -> Result {
     for set in deployed.stateful_sets.values() {
         let Some(other) = &set.region else { continue };
         if other != region.name.as_str() {
-            return Err(format!(
-                "the release holds a node of region {}, but this namespace runs region {other}. Nothing was \
-                 changed. Choose the right Kubernetes cluster and namespace",
+            return Err(Failure::local(format!(
+                "the release holds a node of region {}, but this namespace runs region {other}",
                 region.name
-            ));
+            ))
+            .no_effect()
+            .advise("Choose the right Kubernetes cluster and namespace"));
         }
     }
     Ok(())
@@ -79,7 +81,7 @@ fn check_same_installation(
     region: &Region,
     release: &Values,
     deployed: &Deployed,
-) -> Result<(), String> {
+) -> Result {
     let is_known = |key: &String| release.seal_stages.as_ref().is_some_and(|it| it.get(key).is_some());
     let leaving = deployed.leaving(region);
     let sets = leaving.iter().map(|id| &deployed.stateful_sets[id]);
@@ -100,45 +102,55 @@ fn check_same_installation(
     } else {
         return Ok(());
     };
-    Err(format!(
-        "the release would stop the working nodes {leaving:?}, but {difference}. Nothing was changed.\n\
-         It seems to be another installation's, so check the Kubernetes context and the namespace. If they are \
-         right, use this installation's latest cluster file and `keys` ({KEYS_GUIDE})"
-    ))
+    Err(Failure::local(format!("the release would stop the working nodes {leaving:?}, but {difference}"))
+        .no_effect()
+        .advise(
+            "\nIt seems to be another installation's, so check the Kubernetes context and the namespace. If \
+             they are right, use this installation's latest cluster file and `keys`",
+        )
+        .guide("operating/kubernetes-keys.md"))
 }
 
 /// The refusal of a `hold` that was forgotten, or that a revert has brought back.
-fn still_works(region: &Region) -> String {
-    format!(
-        "region {} still works, but the value `hold` is set. No Job would change or restart its nodes, and no \
-         scheduled backup would run. Nothing was changed.\n\
-         For an ordinary change, remove `hold` from the values, and run `pi cluster deploy -f cluster.toml`. If \
-         the region has just lost its majority, repeat the recovery in a minute.\n{}",
-        region.name,
+fn still_works(region: &Region) -> Failure {
+    Failure::local(format!(
+        "region {} still works, but the value `hold` is set. No Job would change or restart its nodes, and \
+         no scheduled backup would run",
+        region.name
+    ))
+    .no_effect()
+    .advise(format!(
+        "\nFor an ordinary change, remove `hold` from the values, and run `pi cluster deploy -f \
+         cluster.toml`. If the region has just lost its majority, repeat the recovery in a minute.\n\
+         {}",
         restore_steps(region)
-    )
+    ))
 }
 
 /// Refuses a cluster file that was written before one of the deployed nodes existed.
-fn check_all_are_listed(region: &Region, deployed: &Deployed) -> Result<(), String> {
+fn check_all_are_listed(region: &Region, deployed: &Deployed) -> Result {
     let unlisted = unlisted(region, deployed.stateful_sets.keys());
     if unlisted.is_empty() {
         return Ok(());
     }
 
-    Err(format!(
-        "the release holds a node, but its cluster file lists the deployed nodes {unlisted:?} in neither `nodes` \
-         nor `removed`. Nothing was changed.\n\
-         If this is an earlier file, as after a revert, it would start old nodes with old data. Do not edit it: \
-         return to the latest cluster file and values.\n\
-         If you have added only unused ids to the latest file, a failed upgrade or your edit has left those \
-         nodes out. Add them to `removed`, and repeat the restore or the recovery ({RESTORE_GUIDE})"
+    Err(Failure::local(format!(
+        "the release holds a node, but its cluster file lists the deployed nodes {unlisted:?} in neither \
+         `nodes` nor `removed`"
     ))
+    .no_effect()
+    .advise(
+        "\nIf this is an earlier file, as after a revert, it would start old nodes with old data. Do not \
+         edit it: return to the latest cluster file and values.\n\
+         If you have added only unused ids to the latest file, a failed upgrade or your edit has left those \
+         nodes out. Add them to `removed`, and repeat the restore or the recovery",
+    )
+    .guide("operating/backups.md#restore-a-region"))
 }
 
 /// Refuses ids that were used before, because their volumes may still have old data. The leader
 /// has never heard of the ids of an abandoned restore, so the claims count too.
-fn check_ids_are_new(region: &Region, deployed: &Deployed) -> Result<(), String> {
+fn check_ids_are_new(region: &Region, deployed: &Deployed) -> Result {
     let in_namespace = &deployed.claims | &deployed.nodes();
     let next_id = deployed.leader.as_ref().map_or(0, |seen| seen.next_id);
     let used = Vec::from_iter(region.nodes.keys().filter(|id| **id < next_id || in_namespace.contains(id)));
@@ -147,13 +159,17 @@ fn check_ids_are_new(region: &Region, deployed: &Deployed) -> Result<(), String>
     }
 
     let first_unused = in_namespace.iter().chain(&region.removed).map(|id| id + 1).fold(next_id, u64::max);
-    Err(format!(
-        "the release holds a node and stops the working region {name}, but the nodes {used:?} are no members \
-         that serve, and their ids were used or reserved before. They could start with old data, so nothing was \
-         changed.\n\
-         If this is an earlier file, as after a revert, return to the latest cluster file and values.\n\
-         To restore a backup, move those ids to `removed`, give `nodes` unused ids of {first_unused} or more, \
-         and run `pi cluster restore -f cluster.toml -r {name} BACKUP` ({RESTORE_GUIDE})",
+    Err(Failure::local(format!(
+        "the release holds a node and stops the working region {name}, but the nodes {used:?} are no \
+         members that serve, and their ids were used or reserved before. They could start with old data",
         name = region.name
     ))
+    .no_effect()
+    .advise(format!(
+        "\nIf this is an earlier file, as after a revert, return to the latest cluster file and values.\n\
+         To restore a backup, move those ids to `removed`, give `nodes` unused ids of {first_unused} or \
+         more, and run `pi cluster restore -f cluster.toml -r {name} BACKUP`",
+        name = region.name
+    ))
+    .guide("operating/backups.md#restore-a-region"))
 }

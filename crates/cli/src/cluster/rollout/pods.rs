@@ -51,10 +51,8 @@ impl Namespace {
     /// Connects with the service account of the pod that runs this command.
     pub(super) fn in_cluster(kubernetes: &Kubernetes) -> Result<Self> {
         let config = kube::Config::incluster().map_err(|cause| {
-            Failure::usage(format!(
-                "this command runs only in a Job of the Helm chart: {cause}. To change a region's nodes from \
-                 here: `pi cluster apply -f FILE`"
-            ))
+            Failure::usage(format!("this command runs only in a Job of the Helm chart: {cause}"))
+                .advise("To change a region's nodes from here: `pi cluster apply -f FILE`")
         })?;
         let client = config.try_into().map_err(|error| failed("connect to Kubernetes", &error))?;
         Ok(Self { client, name: kubernetes.namespace().to_owned() })

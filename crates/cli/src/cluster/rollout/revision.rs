@@ -32,11 +32,10 @@ const CHECK_PREFIX: &str = "pi-check-";
 pub(super) fn chart_variable<'a>(name: &str, cx: &'a Context) -> Result<&'a str> {
     cx.var(name).ok_or_else(|| {
         Failure::local(format!(
-            "the variable {name} is not set, so the chart is older than {}. Use the chart of the image's \
-             release, {}",
-            Series::PREVIOUS,
-            env!("CARGO_PKG_VERSION")
+            "the variable {name} is not set, so the chart is older than {}",
+            Series::PREVIOUS
         ))
+        .advise(format!("Use the chart of the image's release, {}", env!("CARGO_PKG_VERSION")))
     })
 }
 

@@ -15,6 +15,7 @@ pub(in crate::cluster) use super::deployed::{Deployed, Listed};
 pub(in crate::cluster) use super::values::Values;
 use super::{held, restore_steps, values};
 use crate::cluster::file::ClusterFile;
+use crate::failure::{Failure, Result};
 
 /// What the hook must do before an accepted release is applied.
 #[derive(Debug)]
@@ -33,14 +34,14 @@ pub(super) fn needs_leader(region: &Region, release: &Values, deployed: &Deploye
     deployed.changes_nodes(region) || (release.is_held && !deployed.stateful_sets.is_empty())
 }
 
-/// Accepts a release, or returns the complete message of its refusal.
+/// Accepts a release, or refuses it.
 pub(in crate::cluster) fn judge(
     file: &ClusterFile<'_>,
     region: &Region,
     release: &Values,
     deployed: &Deployed,
     now: Timestamp,
-) -> Result<Verdict, String> {
+) -> Result<Verdict> {
     check_no_old_volume_starts(region, deployed)?;
     values::check_volumes(region, release, deployed)?;
     values::check_seal_keys(region, release, deployed)?;
@@ -54,7 +55,7 @@ pub(in crate::cluster) fn judge(
 
 /// Refuses a file from before a restore, whose nodes would start on their old volumes. Only the
 /// claims show this if the StatefulSets are gone, as after Argo CD's Application was deleted.
-fn check_no_old_volume_starts(region: &Region, deployed: &Deployed) -> Result<(), String> {
+fn check_no_old_volume_starts(region: &Region, deployed: &Deployed) -> Result {
     if region.nodes.keys().any(|id| deployed.serves(*id)) {
         return Ok(());
     }
@@ -67,13 +68,16 @@ fn check_no_old_volume_starts(region: &Region, deployed: &Deployed) -> Result<()
         return Ok(());
     }
 
-    Err(format!(
-        "the release starts the nodes {starting:?} on their existing volumes, but the later nodes {later:?} have \
-         volumes too, and are in neither `nodes` nor `removed`. Nothing was changed.\n\
-         If this is an earlier file, as after a revert, it would bring old data back. Do not edit it: return to \
-         the latest cluster file and values.\n\
-         Only if there is no later file, a failed upgrade has left those volumes. Add their ids to `removed`, \
-         and run `pi cluster deploy -f cluster.toml`"
+    Err(Failure::local(format!(
+        "the release starts the nodes {starting:?} on their existing volumes, but the later nodes {later:?} \
+         have volumes too, and are in neither `nodes` nor `removed`"
+    ))
+    .no_effect()
+    .advise(
+        "\nIf this is an earlier file, as after a revert, it would bring old data back. Do not edit it: \
+         return to the latest cluster file and values.\n\
+         Only if there is no later file, a failed upgrade has left those volumes. Add their ids to \
+         `removed`, and run `pi cluster deploy -f cluster.toml`",
     ))
 }
 
@@ -84,10 +88,9 @@ fn judge_upgrade(
     release: &Values,
     deployed: &Deployed,
     now: Timestamp,
-) -> Result<Verdict, String> {
-    let unchanged = |why: String| why + "\nNothing was changed";
+) -> Result<Verdict> {
     if let Ok(seen) = &deployed.leader {
-        plan::check(region, seen).map_err(|refusal| unchanged(file.conflict(&refusal)))?;
+        plan::check(region, seen).map_err(|refusal| Failure::local(file.conflict(&refusal)).no_effect())?;
     }
     if !deployed.changes_nodes(region) {
         return Ok(Verdict::Pass("no node is added or removed"));
@@ -101,15 +104,16 @@ fn judge_upgrade(
             return Ok(Verdict::Pass("the region does not answer, but no pod is deleted"));
         }
         Err(cause) => {
-            return Err(format!(
-                "the release deletes the pods of the nodes {leaving:?}, and the region cannot confirm that this \
-                 is safe. Nothing was changed. The cause: {cause}\n{}",
-                restore_steps(region)
-            ));
+            return Err(Failure::local(format!(
+                "the release deletes the pods of the nodes {leaving:?}, and the region cannot confirm that \
+                 this is safe"
+            ))
+            .no_effect()
+            .advise(format!("The cause: {cause}\n{}", restore_steps(region))));
         }
     };
 
-    let Some(smaller) = without_new_nodes(region, seen).map_err(unchanged)? else {
+    let Some(smaller) = without_new_nodes(region, seen).map_err(Failure::no_effect)? else {
         return Ok(Verdict::Pass("no running node leaves the region"));
     };
     if plan::leaving(region, seen).iter().any(|(_, member)| member.is_voter && member.is_up) {
@@ -125,21 +129,24 @@ fn judge_upgrade(
 ///
 /// For example, an upgrade changes the nodes 1, 2, 3 to 1, 3, 4. Node 4 has no pod yet, so the hook
 /// shrinks the region to 1 and 3, and the Job adds node 4 later. A change to 1, 4, 5 is refused.
-fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>, String> {
+fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>> {
     if !plan::leaving(region, seen).iter().any(|(_, member)| member.is_up) {
         return Ok(None);
     }
 
     let staying = seen.voters().into_iter().filter(|id| region.nodes.contains_key(id)).count();
     if staying == 0 || staying + 1 < region.nodes.len() {
-        return Err(format!(
-            "region {} would have only {staying} of {} voters until its new nodes have joined. Add the new \
-             nodes in one upgrade, and remove the old ones in the next, which keeps the region's data.\n\
-             {}",
+        return Err(Failure::local(format!(
+            "region {} would have only {staying} of {} voters until its new nodes have joined",
             region.name,
-            region.nodes.len(),
+            region.nodes.len()
+        ))
+        .advise(format!(
+            "Add the new nodes in one upgrade, and remove the old ones in the next, which keeps the \
+             region's data.\n\
+             {}",
             restore_steps(region)
-        ));
+        )));
     }
 
     let mut smaller = region.clone();

@@ -11,8 +11,9 @@ use serde::de::DeserializeOwned;
 
 use super::deployed::{Deployed, StatefulSet, split_ids};
 use super::restore_steps;
+use crate::failure::{Failure, Result};
 
-pub(super) const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
+const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
 /// How long a new pod may need to get a machine, a volume and its image.
 const POD_STARTS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
@@ -37,7 +38,7 @@ pub(in crate::cluster) struct Values {
 
 impl Values {
     /// `var` returns a variable of the hook's container by its name.
-    pub(in crate::cluster) fn from_variables(var: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+    pub(in crate::cluster) fn from_variables(var: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let var = |name| var(name).filter(|value| !value.is_empty());
         Ok(Self {
             is_held: var("CHART_HOLD").is_some(),
@@ -57,11 +58,11 @@ impl Values {
 }
 
 /// Reads a value below `generated`, which the chart passes as JSON.
-fn parse_json<T: DeserializeOwned>(name: &str, json: Option<String>) -> Result<Option<T>, String> {
+fn parse_json<T: DeserializeOwned>(name: &str, json: Option<String>) -> Result<Option<T>> {
     serde_json::from_str(json.as_deref().unwrap_or("null")).map_err(|cause| malformed(name, &cause))
 }
 
-fn format_until(json: Option<String>) -> Result<BTreeMap<u64, Timestamp>, String> {
+fn format_until(json: Option<String>) -> Result<BTreeMap<u64, Timestamp>> {
     const NAME: &str = "formatUntil";
     let times: BTreeMap<u64, String> = parse_json(NAME, json)?.unwrap_or_default();
     times
@@ -71,28 +72,27 @@ fn format_until(json: Option<String>) -> Result<BTreeMap<u64, Timestamp>, String
 }
 
 /// A malformed value is refused, because a rule would pass without it.
-fn malformed(name: &str, cause: &dyn std::error::Error) -> String {
-    format!(
-        "cannot read the value `generated.{name}`: {cause}. Nothing was changed. Do not edit the generated \
-         values. To write them again: `pi cluster deploy -f cluster.toml`"
-    )
+fn malformed(name: &str, cause: &dyn std::error::Error) -> Failure {
+    Failure::local(format!("cannot read the value `generated.{name}`: {cause}"))
+        .no_effect()
+        .advise("Do not edit the generated values. To write them again: `pi cluster deploy -f cluster.toml`")
 }
 
 /// Refuses another size or class of the volumes, because a StatefulSet's claim template cannot
 /// change. The chart's templates check that too, with Helm's `lookup`, but that function returns
 /// nothing when Argo CD renders them.
-pub(super) fn check_volumes(region: &Region, release: &Values, deployed: &Deployed) -> Result<(), String> {
+pub(super) fn check_volumes(region: &Region, release: &Values, deployed: &Deployed) -> Result {
     let Some(wanted_size) = &release.storage else { return Ok(()) };
     let wanted_class = &release.storage_class;
 
     for (id, set) in &deployed.stateful_sets {
         let StatefulSet { storage: size, storage_class: class, .. } = set;
         if region.nodes.contains_key(id) && (size != wanted_size || class != wanted_class) {
-            return Err(format!(
+            return Err(Failure::local(format!(
                 "`node.storage` and `node.storageClassName` cannot change: node {id} has {size:?} and \
-                 {class:?}, not {wanted_size:?} and {wanted_class:?}. Set them back. To grow a volume, edit \
-                 its claim"
-            ));
+                 {class:?}, not {wanted_size:?} and {wanted_class:?}"
+            ))
+            .advise("Set them back. To grow a volume, edit its claim"));
         }
     }
     Ok(())
@@ -101,7 +101,7 @@ pub(super) fn check_volumes(region: &Region, release: &Values, deployed: &Deploy
 /// Refuses values that undo a step in the rotation of a seal key. Older values could take a key
 /// from the nodes that they now need. The chart's templates check that too, but not in a rollback
 /// or under Argo CD.
-pub(super) fn check_seal_keys(region: &Region, release: &Values, deployed: &Deployed) -> Result<(), String> {
+pub(super) fn check_seal_keys(region: &Region, release: &Values, deployed: &Deployed) -> Result {
     if release.seal_secret.is_none() {
         return Ok(());
     }
@@ -119,13 +119,13 @@ pub(super) fn check_seal_keys(region: &Region, release: &Values, deployed: &Depl
             None => Some("has other seal keys, in values of an earlier version".to_owned()),
         };
         if let Some(undone) = undone {
-            return Err(format!(
-                "the release {undone}, so nothing was changed. First check that this is the right Kubernetes \
-                 context. Get the latest cluster file and `keys`, and run `pi cluster deploy -f cluster.toml`. \
-                 If there is no later copy, or the release was installed with the wrong keys, see \
-                 {KEYS_GUIDE}.\n{}",
+            return Err(Failure::local(format!("the release {undone}")).no_effect().advise(format!(
+                "First check that this is the right Kubernetes context. Get the latest cluster file and \
+                 `keys`, and run `pi cluster deploy -f cluster.toml`. If there is no later copy, or the \
+                 release was installed with the wrong keys, see {KEYS_GUIDE}.\n\
+                 {}",
                 restore_steps(region)
-            ));
+            )));
         }
     }
     Ok(())
@@ -139,7 +139,7 @@ pub(super) fn check_new_nodes_can_start(
     release: &Values,
     deployed: &Deployed,
     now: Timestamp,
-) -> Result<(), String> {
+) -> Result {
     let (mut causes, mut options) = (Vec::new(), Vec::new());
     for id in region.nodes.keys() {
         let Some(&until) = release.format_until.get(id) else { continue };
@@ -162,11 +162,14 @@ pub(super) fn check_new_nodes_can_start(
     } else {
         format!("Run `pi cluster deploy -f cluster.toml {options}`")
     };
-    Err(format!(
-        "the release removes a running voter, but {}. That is 24 hours after its files were generated, and at \
-         least one hour must be left. Nothing was changed.\n\
-         {command}. If you run Helm yourself, run `pi-region generate cluster.toml {options}`, apply \
-         {name}/secrets.yaml, and use the new {name}/values.yaml",
+    Err(Failure::local(format!(
+        "the release removes a running voter, but {}. That is 24 hours after its files were generated, and \
+         at least one hour must be left",
         causes.join(", and ")
     ))
+    .no_effect()
+    .advise(format!(
+        "\n{command}. If you run Helm yourself, run `pi-region generate cluster.toml {options}`, apply \
+         {name}/secrets.yaml, and use the new {name}/values.yaml"
+    )))
 }

@@ -29,8 +29,8 @@ impl Restore<'_> {
             Ok(_) => "The region is down",
             Err(_) => "The region is down if the old nodes have stopped",
         };
-        Failure::local(format!(
-            "{failure}\n{state}. To finish the restore, remove the cause, and repeat the command{}",
+        Failure::local(format!("{failure}\n{state}")).advise(format!(
+            "To finish the restore, remove the cause, and repeat the command{}",
             self.way_back(&old)
         ))
     }

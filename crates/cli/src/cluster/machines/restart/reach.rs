@@ -78,12 +78,16 @@ impl<'a> Routes<'a> {
         let (host, address) = (&region.nodes[&id].host, region.nodes[&id].client_address());
         let (name, path) = (&region.name, file.quoted_path());
         Err(Failure::local(format!(
-            "{host}: no gateway can reach node {id} of {name} at {address}: {cause}\nNo further server was \
-             restarted. Open that port to the gateways, or correct `client_listen` and run `pi cluster deploy -f \
-             {path}`. Then repeat the command. To restart a node by hand: `ssh {host} sudo systemctl restart \
-             pi-region` (/usr/share/doc/pi-secrets/reference/machines.md). If this node must stay out of reach, \
-             drain and restart the remaining nodes by hand, and check after each that `pi cluster status -r {name}` \
-             shows no new alarm. To restart only the gateways: `pi cluster restart -f {path} --gateways`"
+            "{host}: no gateway can reach node {id} of {name} at {address}: {cause}\n\
+             No further server was restarted. Open that port to the gateways, or correct `client_listen` \
+             and run `pi cluster deploy -f {path}`. Then repeat the command"
+        ))
+        .advise(format!(
+            "To restart a node by hand: `ssh {host} sudo systemctl restart pi-region` \
+             (/usr/share/doc/pi-secrets/reference/machines.md). If this node must stay out of reach, drain \
+             and restart the remaining nodes by hand, and check after each that `pi cluster status -r \
+             {name}` shows no new alarm. To restart only the gateways: `pi cluster restart -f {path} \
+             --gateways`"
         )))
     }
 

@@ -123,9 +123,13 @@ impl<'a> OldNodes<'a> {
                 }
                 Found::Unstoppable(cause) => {
                     return Err(Failure::local(format!(
-                        "a server answers at {address}, the address of the old node {id}, and this command cannot \
-                         stop it: {cause}\nNothing was changed. If it is the old node, run `systemctl disable --now \
-                         pi-region` on {host}, and repeat the command"
+                        "a server answers at {address}, the address of the old node {id}, and this command \
+                         cannot stop it: {cause}"
+                    ))
+                    .no_effect()
+                    .advise(format!(
+                        "If it is the old node, run `systemctl disable --now pi-region` on {host}, and \
+                         repeat the command"
                     )));
                 }
             }
@@ -221,24 +225,31 @@ impl<'a> OldNodes<'a> {
             && gateways.any_has_served(name.as_str())
         {
             return Err(Failure::local(format!(
-                "region {name} still runs on {hosts}. The gateways of {path} serve a region of that name, but its \
-                 members cannot be read, so it may be left from a trial restore: {cause}\nNothing was changed. Add \
-                 --config with the configuration of an operator whom those gateways accept. In a new clone, run \
-                 `pi-region generate {}` instead, with the file as it was before your edit. Then repeat the edit \
-                 and the restore, but do not deploy. Without a route to the gateways, also open a tunnel, and name it with \
-                 --server. Or, to really replace the region on those machines, take a backup, run `systemctl \
-                 disable --now pi-region` there, and repeat the command",
+                "region {name} still runs on {hosts}. The gateways of {path} serve a region of that name, \
+                 but its members cannot be read, so it may be left from a trial restore: {cause}"
+            ))
+            .no_effect()
+            .advise(format!(
+                "Add --config with the configuration of an operator whom those gateways accept. In a new \
+                 clone, run `pi-region generate {}` instead, with the file as it was before your edit. Then \
+                 repeat the edit and the restore, but do not deploy. Without a route to the gateways, also \
+                 open a tunnel, and name it with --server. Or, to really replace the region on those \
+                 machines, take a backup, run `systemctl disable --now pi-region` there, and repeat the \
+                 command",
                 file.quoted_path()
             )));
         }
 
         // The released message says "drill" for a trial restore.
         Err(Failure::local(format!(
-            "region {name} still runs on {hosts}, but no gateway of {path} serves it. This looks like a drill in a copy of \
-             the cluster's directory, and it would stop that region. Nothing was changed.\nTo practise, use the \
-             unchanged file: `pi cluster restore -f FILE -r {name} BACKUP --drill`\nTo really replace that region, \
-             keep one of its working gateways in the file. Or take a backup, run `systemctl disable --now \
-             pi-region` on those machines, and repeat the command"
+            "region {name} still runs on {hosts}, but no gateway of {path} serves it. This looks like a \
+             drill in a copy of the cluster's directory, and it would stop that region"
+        ))
+        .no_effect()
+        .advise(format!(
+            "\nTo practise, use the unchanged file: `pi cluster restore -f FILE -r {name} BACKUP --drill`\n\
+             To really replace that region, keep one of its working gateways in the file. Or take a backup, \
+             run `systemctl disable --now pi-region` on those machines, and repeat the command"
         )))
     }
 }

@@ -81,6 +81,7 @@ impl Script {
             }
             Ok(Verdict::StartAgain) => "stop the other nodes, and start again".to_owned(),
             Err(refusal) => {
+                let refusal = refusal.to_string();
                 let sentence = refusal.lines().next().and_then(|line| line.split(". ").next());
                 format!("refused: {}", sentence.unwrap_or_default())
             }
