@@ -133,6 +133,18 @@ async fn a_redirect_that_drops_the_login_is_named_and_each_login_is_tried() {
 }
 
 #[tokio::test]
+async fn a_broken_block_in_the_ca_file_stops_neither_the_kubelet_nor_other_certificates() {
+    let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    let identity = Identity::new("127.0.0.1", false);
+    let server = over_tls(&identity).await;
+
+    let message = Machine::trusting(broken).fails(&server.address).await;
+    assert!(message.contains("is signed by an unknown CA"), "{message}");
+    let pulled = Machine::trusting(&format!("{broken}{}", identity.pem())).pull(&server.address).await;
+    assert!(pulled.is_ok(), "{pulled:?}");
+}
+
+#[tokio::test]
 async fn only_trusted_and_valid_certificates_are_accepted() {
     let issued_to = |name| Identity::new(name, false);
     for (identity, is_listed, expected) in [
