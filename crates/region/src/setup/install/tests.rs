@@ -7,6 +7,7 @@ use anyhow::ensure;
 
 use super::*;
 use crate::setup::generate;
+use crate::setup::report::Warnings;
 use crate::setup::rotate::{self, Kind, Step};
 
 #[derive(Default)]
@@ -98,8 +99,14 @@ fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
 
     let [_, activated, retired] =
         [(Step::Add, 1), (Step::Activate, 2), (Step::Retire, 3)].map(|(step, serial)| {
-            let options =
-                rotate::Options { kind: Kind::SealKey, step, region: None, ca_key: None, wait: None };
+            let options = rotate::Options {
+                kind: Kind::SealKey,
+                step,
+                region: None,
+                ca_key: None,
+                wait: None,
+                warnings: Warnings::default(),
+            };
             rotate::run(&file, &options).unwrap();
             let mut bundle = read_bundle(dir.path());
             // Without the records of the stages, the file is as 0.5.0 generated it.
