@@ -1,11 +1,12 @@
 //! Restarts a region from a backup (`restore`) or from a surviving node (`recover`), and checks a
-//! backup's `contents` and `key`. A `rehearsal` restores into a scratch directory, and `amend`
-//! makes later revocations in a copy of a backup. `pi-node` takes the backups, and defines their
-//! format.
+//! backup's `contents`, `key` and `payloads`. A `rehearsal` restores into a scratch directory, and
+//! `amend` makes later revocations in a copy of a backup. `pi-node` takes the backups, and defines
+//! their format.
 
 pub(crate) mod amend;
 pub(crate) mod contents;
 pub(crate) mod key;
+mod payloads;
 pub(crate) mod recover;
 pub(crate) mod rehearsal;
 pub(crate) mod restore;

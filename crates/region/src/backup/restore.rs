@@ -30,7 +30,7 @@ use pi_types::phrases::{NO_CHANGE, NO_CHANGE_CLAUSE};
 use uuid::Uuid;
 
 use super::contents::{Contents, Input, Revocations};
-use super::{key, rehearsal};
+use super::{key, payloads};
 use crate::setup::install::MARKER_FILE;
 
 /// The file in a restored data directory with the backup's [`Contents::id`].
@@ -180,7 +180,7 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
 
 /// Opens every restored payload. The data is already in place, so nothing here fails the restore.
 fn warn_of_damage(config: &Checked, keyring: &Keyring) {
-    match rehearsal::open_payloads(config, keyring) {
+    match payloads::open_all(config, keyring) {
         Ok(Opened { unreadable: 0, .. }) => {}
         Ok(Opened { unreadable, .. }) => errln!("Warning: {unreadable} {DAMAGED}, and do not open"),
         Err(error) => errln!("Warning: cannot check whether all payloads open: {error:#}"),

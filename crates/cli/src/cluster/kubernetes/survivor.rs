@@ -1,5 +1,6 @@
 //! Decides whether a hold may end: a held node must have data with which the region can elect a
-//! leader. That is true after a restore or a recovery, and of the old nodes of an abandoned restore.
+//! leader. That is true after a restore or a recovery, and of the old nodes of an abandoned
+//! restore.
 //!
 //! **Invariant:** a pod that cannot be asked never counts as an empty volume.
 

@@ -6,6 +6,7 @@ mod issuers;
 mod large_drill;
 mod old_clone;
 mod other_cluster;
+mod public_certificate;
 mod reach;
 mod rehearsal;
 mod repeated_restore;

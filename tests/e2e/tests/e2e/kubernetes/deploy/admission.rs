@@ -3,8 +3,7 @@
 use pi_e2e::{US, assert_has, in_sandbox};
 use serde_json::json;
 
-use super::operator::Operator;
-use super::serving::serving_region;
+use super::operator::{Operator, serving_region};
 use super::stand_ins::WITH_EXEC;
 
 const VALUES: &str = "image: localhost/pi:1\nbackup: {enabled: false}\n";

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use pi_e2e::command::{output_of, path_with_programs};
 use pi_e2e::files::{files_below, root};
-use pi_e2e::{CommandOutput, ControlPlane, Exit, assert_has, tenant};
+use pi_e2e::{CommandOutput, ControlPlane, Exit, Releases, Sandbox, US, assert_has, tenant};
 use tempfile::TempDir;
 
 /// The shell's functions. No pod runs, so Helm must not wait for the chart's hook.
@@ -136,4 +136,16 @@ impl Operator {
     pub fn in_home(&self, name: impl AsRef<Path>) -> PathBuf {
         self.home.path().join(name)
     }
+}
+
+/// A serving region of the nodes 1, 2 and 3, which `deploy` has installed.
+pub async fn serving_region(sandbox: &Sandbox) -> (Releases, Operator) {
+    let mut region = Releases::in_sandbox(sandbox);
+    region.write_file(&[(US, &[1, 2, 3])]);
+    let operator = Operator::of_running_region(ControlPlane::start(&[]).await.unwrap(), region.path(""));
+
+    operator.ok("WAIT=1s deploy --new").await;
+    region.roll_out(US).await;
+    region.ok("pi cluster form -f cluster.toml").await;
+    (region, operator)
 }

@@ -3,21 +3,9 @@
 
 use pi_e2e::helm::US_GATEWAY;
 use pi_e2e::tokens::add_issuer_with_key_file;
-use pi_e2e::{ControlPlane, Releases, Sandbox, US, assert_has, in_sandbox};
+use pi_e2e::{ControlPlane, US, assert_has, in_sandbox};
 
-use super::operator::Operator;
-
-/// A serving region of the nodes 1, 2 and 3, which `deploy` has installed.
-pub async fn serving_region(sandbox: &Sandbox) -> (Releases, Operator) {
-    let mut region = Releases::in_sandbox(sandbox);
-    region.write_file(&[(US, &[1, 2, 3])]);
-    let operator = Operator::of_running_region(ControlPlane::start(&[]).await.unwrap(), region.path(""));
-
-    operator.ok("WAIT=1s deploy --new").await;
-    region.roll_out(US).await;
-    region.ok("pi cluster form -f cluster.toml").await;
-    (region, operator)
-}
+use super::operator::serving_region;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_serving_region_gets_no_conflicting_file_no_hold_and_no_broken_chain() {

@@ -3,8 +3,7 @@
 use pi_e2e::{Exit, US, assert_has, in_sandbox};
 use serde_json::json;
 
-use super::operator::Operator;
-use super::serving::serving_region;
+use super::operator::{Operator, serving_region};
 use super::stand_ins::{REFUSE_POD, WITH_EXEC, describes};
 
 const HOOKS: &str = "kubectl -n $NS get jobs -l app=pi-check -o name";

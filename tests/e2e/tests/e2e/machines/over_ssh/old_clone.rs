@@ -7,7 +7,7 @@ use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::Machines;
 use pi_e2e::{Exit, assert_has};
 
-use super::gateways::{PUBLIC, create_public_certificate};
+use super::public_certificate::{PUBLIC, create_public_certificate};
 use super::{assert_changes_nothing, formed, run, write_with_gateways};
 
 /// Expects that the file is refused for `loss`, until one run with `--force` has installed it.
