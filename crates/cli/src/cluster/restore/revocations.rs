@@ -38,7 +38,7 @@ use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
 
 /// How often [`Revocations::keep_until`] looks for a new revocation.
-const POLL_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 const NO_OPERATOR: &str = "/usr/share/doc/pi-secrets/operating/api-credentials.md#if-no-operator-is-left";
 
 /// What is left of the region that the restore replaces.
@@ -88,30 +88,28 @@ pub(crate) fn check_forced(region: &Region, args: &RestoreArgs, cause: &dyn Disp
 }
 
 impl Revocations<'_> {
-    /// Takes the three steps above, and prints each changed credential.
-    pub(crate) async fn keep(&self) -> Result<Amended> {
-        let saved = self.save().await?;
-        self.amend(saved.as_ref()).await
-    }
-
-    /// Like [`Self::keep`], and then runs `stop`, which ends the old region. That can wait many
-    /// minutes for a commit. So the region is saved again whenever its credentials change.
+    /// Takes the three steps above, prints each changed credential, and then runs `stop`, which
+    /// ends the old region. That can wait many minutes for a commit. So the region is saved again
+    /// whenever its credentials change.
     pub(crate) async fn keep_until(&self, stop: impl Future<Output = Result>) -> Result<Amended> {
         let Self { file, region, backup, cx, .. } = *self;
         let list = async || listing::of_region(file, region, backup, cx).await.ok();
-        let mut seen = if self.old == OldRegion::Serves { list().await } else { None };
-        let amended = self.keep().await?;
+        let at_first = if self.old == OldRegion::Serves { list().await } else { None };
+        let mut saved = self.save().await?;
+        let amended = self.amend(saved.as_ref(), None).await?;
 
-        let mut saved_again = None;
+        let (mut in_saved, mut unsaved) = (at_first.clone(), None);
         let watch = async {
             loop {
-                tokio::time::sleep(POLL_EVERY).await;
-                let Some(now) = list().await.filter(|now| seen.as_ref() != Some(now)) else { continue };
-                if let Ok(saved) =
-                    undo::save(file, region, self.members, self.args.ca_key.as_deref(), cx).await
-                {
-                    (seen, saved_again) = (Some(now), Some(saved));
+                if let Some(now) = list().await.filter(|now| in_saved.as_ref() != Some(now)) {
+                    // The region may stop before it is saved.
+                    unsaved = Some(now);
+                    let ca_key = self.args.ca_key.as_deref();
+                    if let Ok(again) = undo::save(file, region, self.members, ca_key, cx).await {
+                        (saved, in_saved) = (Some(again), unsaved.take());
+                    }
                 }
+                tokio::time::sleep(POLL_EVERY).await;
             }
         };
         tokio::select! {
@@ -119,11 +117,11 @@ impl Revocations<'_> {
             () = watch, if self.old == OldRegion::Serves => unreachable!("it never ends"),
         }
 
-        let Some(saved) = saved_again else { return Ok(amended) };
-        cx.note(
-            "note: credentials have changed after the first saved backup, so the restore uses the last one",
-        );
-        self.amend(Some(&saved)).await
+        if in_saved == at_first && unsaved.is_none() {
+            return Ok(amended);
+        }
+        cx.note("note: credentials have changed after the first saved backup, so they are compared again");
+        self.amend(saved.as_ref(), unsaved).await
     }
 
     /// Step 1. A region without a leader may be too broken for a backup, and must stay replaceable.
@@ -147,8 +145,8 @@ impl Revocations<'_> {
         Ok(None)
     }
 
-    /// Steps 2 and 3.
-    async fn amend(&self, saved: Option<&Saved>) -> Result<Amended> {
+    /// Steps 2 and 3. `unsaved` has the region's records if they have changed after `saved`.
+    async fn amend(&self, saved: Option<&Saved>, unsaved: Option<Source>) -> Result<Amended> {
         let Self { file, region, args, backup, cx, .. } = *self;
         let is_complete = saved.is_some_and(|it| it.is_confirmed && backup.is_of_group(&it.group));
         let mut listed = Vec::new();
@@ -157,6 +155,7 @@ impl Revocations<'_> {
             let names = file.all_regions.iter().filter(|name| asks_own || **name != backup.region);
             listed = listing::of_regions(file, region, names.flat_map(|name| name.parse()), backup, cx).await;
         }
+        listed.extend(unsaved);
 
         let (copy, report) = self.write_copy(saved.filter(|_| !args.force), &listed).await?;
         for cause in &report.unreadable {

@@ -70,6 +70,30 @@ fn audited_changes(machines: &Machines) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn a_restore_keeps_a_revocation_between_its_saved_backup_and_the_stop() {
+    let Some((machines, _)) = formed(OLD).await else { return };
+    let (cluster, operator) = (&machines.cluster, machines.cluster.operator().patient());
+    let leaked = reader(&machines, "leaked").await;
+    back_up(&machines, "us.pibackup").await;
+    cluster.write_file(NEW).unwrap();
+
+    // The login that stops the node waits from the first saved backup until the second.
+    let (state, waiting) = (cluster.path("../state"), cluster.path("../waiting"));
+    let saved = format!("ls {}/pi/before-restore/*/*.pibackup 2>/dev/null", state.display());
+    let wait = format!("while [ $({saved} | wc -l) = 1 ]; do touch {}; sleep 0.1; done", waiting.display());
+    let _fault = machines.inject(1, Fault::Profile(&wait));
+
+    let revoke = async {
+        pi_dev::eventually("the restore waits", || async { waiting.exists().then_some(()) }).await.unwrap();
+        operator.line("credential disable alice:leaked", Exit::Success).await;
+    };
+    let variables = [("XDG_STATE_HOME", state.as_path())];
+    let (printed, ()) = tokio::join!(run_with(&machines, CONFIRMED, &variables, Exit::Success), revoke);
+    assert_has(&printed, &["(alice:leaked) comes back disabled"]);
+    assert_disabled(&leaked).await;
+}
+
+#[tokio::test]
 async fn a_restore_keeps_later_revocations_also_if_it_is_interrupted() {
     let Some((machines, alice)) = formed(OLD).await else { return };
     let (cluster, first) = (&machines.cluster, machines.cluster.operator().patient());
