@@ -78,6 +78,8 @@ pub(crate) type Answers = Vec<(RegionName, Vec<Credential>)>;
 /// What [`resolve`] has found.
 pub(crate) struct Lookup {
     pub credentials: Vec<Resolved>,
+    /// A failure for each name that is unknown or ambiguous.
+    pub unresolved: Vec<Failure>,
     /// Empty if the command line has only access keys.
     pub answers: Answers,
     /// Counts the regions that have not answered.
@@ -105,8 +107,14 @@ pub(crate) async fn resolve(
             })
         }
     };
-    let credentials = names.iter().map(find).collect::<Result<_>>()?;
-    Ok(Lookup { credentials, answers, tally })
+    let (mut credentials, mut unresolved) = (Vec::new(), Vec::new());
+    for name in names {
+        match find(name) {
+            Ok(credential) => credentials.push(credential),
+            Err(failure) => unresolved.push(failure),
+        }
+    }
+    Ok(Lookup { credentials, unresolved, answers, tally })
 }
 
 /// Reads the credentials that `names` could mean. Drops the regions that fail from the session.
@@ -154,7 +162,7 @@ pub(crate) fn only<'a>(
             };
             let lines: String = several.iter().take(CANDIDATES_MAX).map(line).collect();
             let cause = format!("{} credentials are named \"{name}\"", several.len());
-            Err(Failure::local(cause).no_effect().advise(format!(
+            Err(Failure::local(cause).advise(format!(
                 "Use an access key, or TENANT:NAME if the tenants differ. To compare them: `pi credential \
                  list`{lines}"
             )))

@@ -341,6 +341,17 @@ fn disabled(fake: &Fake) -> Vec<String> {
 }
 
 #[test]
+fn an_unknown_name_does_not_keep_the_other_credentials_enabled() {
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    let key = create(&home, "leaked", &["--tenant=acme"]);
+
+    let ran = home.pi(&["credential", "disable", "acme:typo", "acme:leaked"]);
+    ran.exits(Exit::Partial).reports("\"acme:typo\" not found");
+    assert_eq!(disabled(&fake), [key]);
+}
+
+#[test]
 fn a_name_selects_a_credential_only_if_it_is_unique() {
     let (home, fake) = operator(&[]);
     let acme = create(&home, "ci", &["--tenant=acme", "-r", "us-central1"]);
@@ -348,10 +359,10 @@ fn a_name_selects_a_credential_only_if_it_is_unique() {
     create(&home, "alice", &["--tenant=acme"]);
 
     // Each region has one credential of the name, but not the same one.
-    let ambiguous = home.pi(&["credential", "disable", "alice", "ci"]);
+    let ambiguous = home.pi(&["credential", "delete", "alice", "ci"]);
     ambiguous.fails(Exit::Error, "2 credentials are named \"ci\". Nothing was changed");
     assert!(ambiguous.err.contains(&format!("{acme}   tenant/acme")) && ambiguous.err.contains(&zeta));
-    home.pi(&["credential", "disable", "alice", "zeta:alice"]).fails(Exit::Error, "\"zeta:alice\" not found");
+    home.pi(&["credential", "disable", "zeta:alice"]).fails(Exit::Error, "\"zeta:alice\" not found");
     home.pi(&["credential", "disable", "a/b"]).fails(Exit::Usage, "expected a credential's NAME");
     assert_eq!(disabled(&fake), [""; 0]);
 
