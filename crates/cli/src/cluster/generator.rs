@@ -91,7 +91,7 @@ impl<'a> Generator<'a> {
         let Printed { out, err } = Printed::from(&output);
         let report: Report = serde_json::from_str(&out).map_err(|_| {
             Failure::local(format!(
-                "`pi-region {}` has ended with {}, and without a report: {}\n\
+                "the command {} of pi-region has ended with {}, and without a report: {}\n\
                  The packages pi and pi-secrets on this machine must have the same version",
                 command[0],
                 output.status,

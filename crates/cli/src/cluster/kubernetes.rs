@@ -56,9 +56,9 @@ pub(super) fn explain_policy(failure: Failure) -> Failure {
     if !text.contains("validatingadmissionpolic") || !text.contains("forbidden") {
         return failure;
     }
-    Failure::local(format!(
-        "{text}\nThe chart creates that cluster-wide policy to keep a retired CA from coming back"
-    ))
-    .advise("If you may not, add `protectCa: false` to your values, and repeat the command")
+    failure.advise(
+        "\nThe chart creates that cluster-wide policy to keep a retired CA from coming back. If you may not, \
+         add `protectCa: false` to your values, and repeat the command",
+    )
     .guide("operating/kubernetes-keys.md#replace-the-ca")
 }

@@ -70,7 +70,7 @@ pub(super) fn line(command: &Command) -> String {
 /// Runs a command, and stops it after `limit`. The error is what the program has printed.
 ///
 /// A message after which the program keeps running is shown, because it may be the code or the
-/// question of a login plugin. [`Printed::err`] has only the other messages.
+/// question of a login plugin. [`Printed::err`] has it too.
 pub(super) async fn run(command: &mut Command, limit: Duration, cx: &Context) -> Result<Printed> {
     run_fed(command, tokio::io::empty(), limit, cx).await
 }
@@ -114,7 +114,7 @@ async fn run_fed(
 
     let printed = Printed::from(&output);
     match printed.err.trim() {
-        _ if output.status.success() => Ok(Printed { err: text(&unshown.take()), ..printed }),
+        _ if output.status.success() => Ok(printed),
         "" => Err(Failure::local(format!("`{}` failed with {}", line(command), output.status))),
         cause => Err(Failure::local(cause)),
     }

@@ -98,7 +98,7 @@ impl Release<'_> {
             cx.warn(&found);
             return Ok(());
         }
-        Err(super::explain_policy(Failure::local(found))
+        Err(Failure::local(found)
             .no_effect()
             .advise("Remove the cause, and repeat the command. To continue anyway, add --force")
             .guide("operating/kubernetes-failures.md#if-kubernetes-refuses-a-change"))
@@ -278,8 +278,9 @@ fn kind_of_pod(workload: &Value) -> (String, bool) {
 fn refusals(printed: &str, sender: Sender) -> Vec<String> {
     let is_false_alarm = |line: &str| {
         let lacks_permission = line.contains("forbidden: User \"") || line.contains("is attempting to grant");
+        let is_counted = COUNTED.iter().any(|start| line.contains(&format!(" {start}")));
         (lacks_permission && sender == Sender::Other)
-            || (line.contains("exceeded quota") && COUNTED.iter().any(|start| line.contains(start)))
+            || (line.contains("exceeded quota") && is_counted)
             // The dry run has not created the binding's Role.
             || (line.contains("rolebindings.rbac.authorization.k8s.io") && line.ends_with("not found"))
             || line.starts_with("Warning:")

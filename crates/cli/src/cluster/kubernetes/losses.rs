@@ -38,6 +38,7 @@ impl Release<'_> {
 
         let dropped = self.dropped_regions();
         if !dropped.is_empty() {
+            // A pipeline often has no route to the gateways. Their silence proves no region down.
             let down = regions_that_are_down(cx).await.unwrap_or_default();
             dropped.difference(&down).for_each(|name| losses.add_region(name));
         }

@@ -78,13 +78,14 @@ impl<'a> Plan<'a> {
     }
 
     /// Refuses a change that Kubernetes would not accept. A renewal goes on, because the servers
-    /// load their Secrets even if the upgrade then fails.
+    /// load their Secrets even if the upgrade then fails. So does a run for which nothing is due.
     async fn check_obstacles(&self, args: &DeployArgs, cx: &Context) -> Result {
         let change = admission::Change { held: None, wanted: &self.checked.rendered, secrets: &self.secrets };
         let answers = self.release.ask_kubernetes(&change, cx).await;
 
-        let is_renewal =
-            !self.secrets.is_empty() && !answers.changes_pods && self.changed_objects().is_empty();
+        // With GitOps, an unchanged Secret and unchanged nodes do not show that nothing changes.
+        let is_compared = !self.secrets.is_empty() || self.checked.by_helm.is_some();
+        let is_renewal = is_compared && !answers.changes_pods && self.changed_objects().is_empty();
         self.release.refuse_obstacles(&answers.obstacles, args.force || is_renewal, cx)
     }
 
