@@ -81,7 +81,4 @@ mod tests {
         assert!(all.is_near(0));
         assert_eq!([0, 50 * DAY_MS].map(|now_ms| public.explains(all, now_ms)), [false, true]);
     }
-
-    #[test]
-    fn the_warning_of_an_unknown_lifetime_lasts_three_weeks() {}
 }

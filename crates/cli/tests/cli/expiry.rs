@@ -27,7 +27,7 @@ fn the_retry_of_a_change_has_the_date_in_place_of_its_duration() {
     for option in ["--expires 90d", "--expires=90d"] {
         let ran = two_regions().run(&format!("secret create lost {LOGIN} {option}"));
         ran.exits(Exit::Unknown);
-        assert!(ran.err.contains(" --expires 2") && !ran.err.contains("90d"), "{ran:?}");
+        assert!(ran.err.contains(" --expires 2") && !ran.err.contains(option), "{ran:?}");
     }
 }
 

@@ -125,8 +125,8 @@ async fn a_restore_counts_the_payloads_that_do_not_open() {
     let original = File::open(machine.path("backup")).unwrap();
     let mut copies = pi_state::Ops::new();
     let mut copy = |key: &[u8], value: &[u8]| {
-        if let Some(prefix) = key.strip_suffix(b"db") {
-            copies.insert([prefix, b"dc"].concat(), Some(value.to_vec()));
+        if let Some(at) = key.windows(2).position(|it| it == b"db") {
+            copies.insert([&key[..at], b"dc", &key[at + 2..]].concat(), Some(value.to_vec()));
         }
         Ok(())
     };

@@ -130,7 +130,8 @@ fn suggested_commands_work_in_a_directory_with_a_space_and_a_quote() {
         assert_eq!(code, Exit::Success, "{advice}: {printed}");
     };
 
-    follow_advice("pi-region generate");
+    assert_has(&refusal(dir.path(), generate), &["repeat the command with --new"]);
+    assert_eq!(run(dir.path(), &format!("{generate} --new")).0, Exit::Success);
     for key in ["keys/ca/ca.key", "keys/regions/eu/seal.keys"] {
         fs::set_permissions(folder.join(key), Permissions::from_mode(0o644)).unwrap();
         follow_advice("chmod");
