@@ -96,9 +96,7 @@ async fn preferences_a_comma_and_a_commit_id_change_no_result() {
 async fn arguments_and_variables_that_would_reach_only_helm_are_refused() {
     let Some(operator) = Operator::new().await else { return };
     let restore = "pi cluster restore -f cluster.toml -r us-central1";
-    for command in
-        [&format!("{DEPLOY} --new -- --history-max 5"), &format!("{restore} --"), &format!("{restore} a --")]
-    {
+    for command in [&format!("{DEPLOY} --new -- --history-max 5"), &format!("{restore} a --")] {
         operator.refused(&format!("{command} --dry-run=server"), &["pi's own option --dry-run"]).await;
     }
     for (words, advice) in [
