@@ -2,6 +2,7 @@
 //! `region_chart.rs` gives the release's Helm values to the chart.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use pi_e2e::Exit;
@@ -34,6 +35,20 @@ fn expected_files(released: &Directories, name: &str) -> Files {
         ignored.extend(b"*.pibackup*\n");
     }
     files
+}
+
+/// Since 0.15.0, the generated values also name the CAs. No other byte may differ.
+fn assert_only_cas_are_added(mut files: Files) {
+    let is_values = |path: &Path, bytes: &[u8]| {
+        path.ends_with("values.yaml") && String::from_utf8_lossy(bytes).contains("generated:")
+    };
+    for (path, before) in files.extract_if(.., |path, bytes| is_values(path, bytes)) {
+        let now = fs::read_to_string(&path).unwrap();
+        let (cas, rest): (Vec<_>, Vec<_>) =
+            now.split_inclusive('\n').partition(|it| it.starts_with("  caIds: "));
+        assert_eq!((cas.len(), rest.concat()), (1, String::from_utf8(before).unwrap()), "{}", path.display());
+    }
+    assert_unchanged(&files);
 }
 
 #[test]
@@ -84,7 +99,7 @@ fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
     let files = expected_files(&released, ONE_REGION_IN_KUBERNETES);
 
     released.generate(ONE_REGION_IN_KUBERNETES);
-    assert_unchanged(&files);
+    assert_only_cas_are_added(files);
 }
 
 #[test]
@@ -94,7 +109,7 @@ fn several_regions_in_kubernetes_get_the_same_bytes_as_from_0_8_0_and_later() {
         let files = expected_files(&released, TWO_REGIONS_IN_KUBERNETES);
 
         released.generate(TWO_REGIONS_IN_KUBERNETES);
-        assert_unchanged(&files);
+        assert_only_cas_are_added(files);
     }
 }
 
