@@ -342,8 +342,7 @@ fn disabled(fake: &Fake) -> Vec<String> {
 
 #[test]
 fn an_unknown_name_does_not_keep_the_other_credentials_enabled() {
-    let fake = Fake::start(&["us-central1"], &[]);
-    let home = home_of(&fake);
+    let (home, fake) = operator(&[]);
     let key = create(&home, "leaked", &["--tenant=acme"]);
 
     let ran = home.pi(&["credential", "disable", "acme:typo", "acme:leaked"]);
