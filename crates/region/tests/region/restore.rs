@@ -37,9 +37,9 @@ async fn with_backup_of(source: &Machine) -> Machine {
     machine
 }
 
-/// Writes the machine's backup again, as its node would at `time` with the same data. Returns the
-/// time of the data's last change.
-fn take_again(machine: &Machine, time: Timestamp, confirmation: Confirmation) -> Timestamp {
+/// Writes the machine's backup again, as a node of `cluster` would at `time` with the same data.
+/// Returns the time of the data's last change.
+fn take_again(machine: &Machine, cluster: &str, time: Timestamp, confirmation: Confirmation) -> Timestamp {
     let store = MemoryStore::new();
     let mut receiver = store.receive().unwrap();
     let first = Backup::open(File::open(machine.path("backup")).unwrap()).unwrap();
@@ -47,7 +47,8 @@ fn take_again(machine: &Machine, time: Timestamp, confirmation: Confirmation) ->
     let manifest = about.manifest;
     store.install(receiver.finish(manifest.meta, manifest.keys, manifest.digest).unwrap()).unwrap();
 
-    let identity = Identity { cluster: "pi".parse().unwrap(), region: REGION.parse().unwrap(), node_id: 1 };
+    let identity =
+        Identity { cluster: cluster.parse().unwrap(), region: REGION.parse().unwrap(), node_id: 1 };
     let origin =
         Origin { identity: &identity, group: about.group, time_ms: time.as_millisecond(), confirmation };
     let mut file = File::create(machine.path("backup")).unwrap();
@@ -65,7 +66,7 @@ async fn verify_and_restore_show_the_age_of_the_data() {
     let taken: Timestamp = "2100-01-01T00:00:00Z".parse().unwrap();
 
     for confirmation in [Confirmation::Confirmed, Confirmation::Unknown, Confirmation::Unconfirmed] {
-        let last_change = take_again(&machine, taken, confirmation);
+        let last_change = take_again(&machine, "pi", taken, confirmation);
         let time = if confirmation == Confirmation::Confirmed { taken } else { last_change };
         let warning = format!("Warning: the backup may be out of date: its last change is from {time}.");
 
@@ -109,7 +110,7 @@ async fn only_a_later_confirmed_backup_makes_up_for_an_unconfirmed_one() {
         (2103, Confirmation::Unknown, Exit::Partial),
         (2104, Confirmation::Confirmed, Exit::Success),
     ] {
-        take_again(&machine, format!("{year}-01-01T00:00:00Z").parse().unwrap(), confirmation);
+        take_again(&machine, "pi", format!("{year}-01-01T00:00:00Z").parse().unwrap(), confirmation);
         std::fs::copy(machine.path("backup"), machine.path(&format!("all/{year}.pibackup"))).unwrap();
         machine.assert_run("backup verify all", code, "backup(s) verified");
     }
@@ -121,24 +122,12 @@ async fn a_restore_counts_the_payloads_that_do_not_open() {
     let machine = with_backup_of(&source).await;
     std::fs::copy(source.path("seal-keys"), machine.path("seal-keys")).unwrap();
 
-    // A payload is encrypted with its secret's name, so it does not open under another one.
-    let original = File::open(machine.path("backup")).unwrap();
-    let mut copies = pi_state::Ops::new();
-    let mut copy = |key: &[u8], value: &[u8]| {
-        if let Some(at) = key.windows(2).position(|it| it == b"db") {
-            copies.insert([&key[..at], b"dc", &key[at + 2..]].concat(), Some(value.to_vec()));
-        }
-        Ok(())
-    };
-    Backup::open(&original).unwrap().pairs(&mut copy).unwrap();
-    backup::amend(&original, &copies, String::new(), &mut File::create(machine.path("damaged")).unwrap())
-        .unwrap();
+    // Under another cluster's name, the seed opens, but no payload does.
+    take_again(&machine, "other", "2100-01-01T00:00:00Z".parse().unwrap(), Confirmation::Confirmed);
+    let config = std::fs::read_to_string(machine.path("node.toml")).unwrap();
+    std::fs::write(machine.path("node.toml"), config.replace("'pi'", "'other'")).unwrap();
 
-    machine.assert_run(
-        "restore --config node.toml damaged",
-        Exit::Success,
-        "Warning: 1 payload(s) are damaged",
-    );
+    machine.assert_run(RESTORE, Exit::Success, "Warning: 1 payload(s) are damaged");
 }
 
 #[tokio::test]

@@ -290,8 +290,8 @@ async fn check_released_values(version: &str, namespace: &str) {
     let release = Release { kube, namespace: namespace.to_owned(), dir: tempfile::tempdir().unwrap() };
     let released = Directories::of(version);
     symlink(released.path("kubernetes/us-central1"), release.path("us-central1")).unwrap();
-    // This is the upgrade step of 0.15.0.
-    fs::write(release.path("values.yaml"), "backup: {enabled: false}\n").unwrap();
+    // The choice about backups is the upgrade step of 0.15.0.
+    fs::write(release.path("values.yaml"), "image: localhost/pi:1\nbackup: {enabled: false}\n").unwrap();
 
     let roll_out = async |verb| {
         release.apply(&release.path("us-central1/secrets.yaml"), "--dry-run=none").await;
