@@ -15,6 +15,7 @@
 //! | `keys` | `keys` and `rotate-key`, for a region's encryption seeds |
 //! | `wait` | the deadline of a command that retries |
 
+mod availability;
 mod backup;
 mod file;
 mod first_operator;

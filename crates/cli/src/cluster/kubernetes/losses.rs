@@ -3,12 +3,10 @@
 //! load a changed Secret at the same time.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_auth::pki::Description;
-use pi_client::settings::Side;
 use pi_cluster_file::{Host, names};
 
 use super::GUIDES;
@@ -16,16 +14,12 @@ use super::checks::Request;
 use super::keys::GATEWAY_SECRET;
 use super::objects::Objects;
 use super::release::Release;
+use crate::cluster::availability::regions_that_are_down;
 use crate::cluster::file::certificates::Verdict;
 use crate::cluster::file::losses::{Losses, Present};
 use crate::cluster::workload::{config_of, text};
-use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::session::Session;
-
-/// How long the gateways may take to list their regions.
-const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Release<'_> {
     /// Refuses what an old clone would take from the region. `cx` is the operator's.
@@ -129,11 +123,4 @@ impl Release<'_> {
              add --force"
         )))
     }
-}
-
-/// The regions whose leaders a gateway does not reach. `None` if no gateway answers.
-async fn regions_that_are_down(cx: &Context) -> Option<BTreeSet<String>> {
-    let session = Session::anonymous(config::settings(Side::Operator, cx).ok()?, cx).ok()?;
-    let listed = tokio::time::timeout(LIST_TIMEOUT, session.describe_cluster()).await.ok()?.ok()?;
-    Some(listed.regions.into_iter().filter(|it| !it.available).map(|it| it.name).collect())
 }

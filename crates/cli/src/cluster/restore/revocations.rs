@@ -28,6 +28,7 @@ use pi_cluster_file::revocations::exchange::{self, Change, Report};
 use super::advice::Knowledge;
 use super::listing;
 use super::undo::{self, Saved};
+use crate::cluster::availability::regions_that_are_down;
 use crate::cluster::file::ClusterFile;
 use crate::cluster::generator::option;
 use crate::cluster::options::RestoreArgs;
@@ -135,7 +136,10 @@ impl Revocations<'_> {
             Ok(saved) => return Ok(Some(saved)),
             Err(cause) => cause,
         };
-        if self.old == OldRegion::Serves {
+        // Just after an outage has begun, a gateway still reports the region as serving.
+        let is_down =
+            async || regions_that_are_down(cx).await.is_some_and(|down| down.contains(region.name.as_str()));
+        if self.old == OldRegion::Serves && !is_down().await {
             check_forced(region, args, &cause)?;
         }
         cx.warn(&format!(
