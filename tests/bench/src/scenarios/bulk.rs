@@ -26,7 +26,8 @@ struct Session<'a> {
 
 pub(super) async fn measure(run: &Run, dir: &Path, programs: &Programs) -> Result<Vec<Table>> {
     let counts = with_a_tenth(run.scenarios.objects);
-    // A rotation calls the registry, and a node its issuer. Both go on if nothing listens.
+    // Nothing listens at this address, which stands for the registry and the OIDC issuer. Neither a
+    // rotation nor a node needs an answer from them.
     let closed = pi_dev::reserve_address()?;
     let other_region = OTHER_REGION.parse::<pi_types::RegionName>()?;
 

@@ -77,8 +77,8 @@ impl<'a> Plan<'a> {
         Ok(this)
     }
 
-    /// Refuses a change that Kubernetes would not accept. A renewal goes on, because the servers
-    /// load their Secrets even if the upgrade then fails. So does a run for which nothing is due.
+    /// Refuses a change that Kubernetes would not accept. It only warns if the run changes nothing,
+    /// or only renews certificates: the servers load new Secrets even if the upgrade then fails.
     async fn check_obstacles(&self, args: &DeployArgs, cx: &Context) -> Result {
         let change = admission::Change { held: None, wanted: &self.checked.rendered, secrets: &self.secrets };
         let answers = self.release.ask_kubernetes(&change, cx).await;
