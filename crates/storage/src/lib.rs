@@ -34,7 +34,7 @@ pub mod rocks;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "rocksdb")]
 pub use digest::PairsDigest;
+#[cfg(feature = "rocksdb")]
 pub use error::Error;
 pub use position::PurgeLimit;
