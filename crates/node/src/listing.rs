@@ -15,7 +15,7 @@ use pi_types::{Labels, Namespace, RegionName, Selector, TenantId, Uid};
 
 pub(crate) use self::outlet::{End, Messages, Outlet};
 pub use self::page::List;
-pub(crate) use self::page::Listed;
+pub(crate) use self::page::{Listed, PageBytes};
 pub use self::watch::Watch;
 pub(crate) use self::watches::Watches;
 use crate::Result;

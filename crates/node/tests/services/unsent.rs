@@ -1,8 +1,8 @@
 //! A node holds only a bounded amount of answers that a gateway has not taken yet.
 
 use bytes::Bytes;
-use pi_proto::admin::v1::Role;
 use pi_proto::admin::v1::create_credential_request::Grant;
+use pi_proto::admin::v1::{ListCredentialsRequest, RestrictedGrant, Role};
 use pi_proto::pods::v1 as pods;
 use pi_proto::raw::Raw;
 use pi_proto::secrets::v1::{CreateRequest, ListReadersRequest, ListRequest};
@@ -75,6 +75,30 @@ async fn a_page_ends_at_its_size_in_bytes() {
     let request = ListRequest { page_token: first.next_page_token, ..request };
     let second = node.secrets().list(tenant("acme", request)).await.unwrap().into_inner();
     assert_eq!((first.secrets.len() + second.secrets.len(), &*second.next_page_token), (140, ""));
+}
+
+#[tokio::test]
+async fn a_page_of_credentials_ends_at_its_size_in_bytes() {
+    let node = Harness::start().await;
+    let namespaces = Vec::from_iter((0..16).map(|number| format!("{number:063}")));
+    let restrictions = limited(&Vec::from_iter(namespaces.iter().map(String::as_str)));
+    for number in 0..480 {
+        let tenant = Some(tenant_grant(&format!("t{number}"), &[Role::Accessor]));
+        let grant = Grant::Restricted(RestrictedGrant { tenant, restrictions: restrictions.clone() });
+        node.create_credential(Holder::new().create_request("ci", grant)).await.unwrap();
+    }
+
+    let list = async |page_token| {
+        let request = ListCredentialsRequest { page_size: 500, page_token, ..credentials_request() };
+        node.credentials().list_credentials(operator(request)).await.unwrap().into_inner()
+    };
+    let first = list(String::new()).await;
+    let bytes: usize = first.credentials.iter().map(Message::encoded_len).sum();
+    assert!((LIST_PAGE_BYTES_MAX - 2_000..=LIST_PAGE_BYTES_MAX).contains(&bytes), "{bytes}");
+
+    let second = list(first.next_page_token).await;
+    let all = first.credentials.iter().chain(&second.credentials);
+    assert_eq!((all.filter(|it| it.principal == "ci").count(), &*second.next_page_token), (480, ""));
 }
 
 #[tokio::test]
