@@ -38,6 +38,11 @@ pi-sync.{{ .Release.Namespace }}.{{ .Release.Name }}
 {{- join " " $targets }}
 {{- end }}
 
+{{/* Not empty if the sync watches every namespace, as it does with a pattern or a selector. */}}
+{{- define "pi-sync.isClusterWide" -}}
+{{- if or (contains "*" (include "pi-sync.targets" .)) (include "pi-sync.namespaceSelector" .) }}true{{ end }}
+{{- end }}
+
 {{/* namespaceSelector in the syntax of kubectl's --selector. */}}
 {{- define "pi-sync.namespaceSelector" -}}
 {{- $terms := list }}

@@ -1,7 +1,7 @@
 {{/* Named namespaces get a Role each. Only a pattern or a selector needs the whole cluster. */}}
 {{- if .Values.namespaces }}
 {{- $targets := include "pi-sync.targets" . }}
-{{- $isClusterWide := or (contains "*" $targets) (include "pi-sync.namespaceSelector" .) }}
+{{- $isClusterWide := include "pi-sync.isClusterWide" . }}
 {{- $kind := empty $isClusterWide | ternary "Role" "ClusterRole" }}
 {{- $name := include "pi-sync.globalName" . }}
 {{- range $namespace := empty $isClusterWide | ternary $targets "" | splitList " " }}

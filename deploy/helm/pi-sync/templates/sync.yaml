@@ -23,8 +23,14 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "pi-sync.labels" . | nindent 4 }}
 spec:
-  # A second replica is safe, but only repeats the work. So the old pod runs until the new is ready.
+  # A second replica only repeats the work.
   replicas: 1
+  {{- if include "pi-sync.isClusterWide" . }}
+  # This sync deletes its copies in namespaces without a rule. So the old pod stops first, or it
+  # would delete what the new pod writes for a new rule.
+  strategy:
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+  {{- end }}
   selector:
     matchLabels: {{- $selector | nindent 6 }}
   template:

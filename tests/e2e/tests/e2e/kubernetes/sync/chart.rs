@@ -234,6 +234,16 @@ async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_old_pod_stops_first_only_if_it_would_delete_the_copies_of_the_new_one() {
+    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    for (namespace, stops_first) in [("prod", false), ("shared:ci-*", true)] {
+        let values = json!({"image": IMAGE, "namespaces": [namespace]});
+        let rendered = helm(&kube, "template", "pi-sync", &values).await.succeeded();
+        assert_eq!(rendered.contains("maxSurge: 0"), stops_first, "{rendered}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn labels_placement_and_an_existing_account_reach_the_rendered_objects() {
     let Some(kube) = ControlPlane::shared_or_skip().await else { return };
     let values = json!({
