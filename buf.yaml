@@ -16,8 +16,11 @@ breaking:
   use:
     # Fields, numbers and names stay: JSON names are used too.
     - FILE
-    # A field may go if its number and its name are reserved.
+    # A field or a value of an enum may go if its number and its name are reserved.
+    - ENUM_VALUE_NO_DELETE_UNLESS_NAME_RESERVED
+    - ENUM_VALUE_NO_DELETE_UNLESS_NUMBER_RESERVED
     - FIELD_NO_DELETE_UNLESS_NAME_RESERVED
     - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
   except:
+    - ENUM_VALUE_NO_DELETE
     - FIELD_NO_DELETE

@@ -29,7 +29,7 @@ const INTENDED: &[(&str, &[&str])] = &[
     ("constructible_struct_adds_field", &["field Cluster.proxy_url"]),
     ("enum_marked_non_exhaustive", &["enum Credential"]),
     ("enum_missing", &["enum pi_client::EntryKind"]),
-    ("enum_variant_missing", &["variant Kind::SeveralCredentialsForImage"]),
+    ("enum_variant_missing", &["variant Cause::OlderNode", "variant Kind::SeveralCredentialsForImage"]),
     ("function_missing", &["function pi_client::config::load"]),
     (
         "inherent_method_missing",

@@ -136,7 +136,7 @@ async fn showing_progress<T>(cx: &Context, regions: &[Progress], work: impl Futu
 
 /// Whether a node has not searched its trail although it has one, which fails the command.
 fn is_unanswered(cause: Cause) -> bool {
-    matches!(cause, Cause::NoAnswer | Cause::OlderNode | Cause::TrailUnreadable)
+    matches!(cause, Cause::NoAnswer | Cause::TrailUnreadable)
 }
 
 /// The first whole second after a gap.
@@ -215,7 +215,6 @@ fn warning(gap: &AuditGap) -> String {
         Cause::TrailOff => of_node("its audit trail is turned off"),
         Cause::TrailFailing => of_node("it cannot write its audit trail. Ask an operator to repair it"),
         Cause::NoAnswer => of_node("it did not respond (down, slow or busy). Try again later"),
-        Cause::OlderNode => of_node("it runs an older release. Ask an operator to upgrade it"),
         Cause::TrailUnreadable => of_node("it cannot read its audit trail. Ask an operator to repair it"),
         Cause::Unspecified => before("of a cause that only a later release of `pi` knows".to_owned()),
     }
