@@ -126,19 +126,10 @@ fn names(kind: Kind) -> Vec<String> {
     })
 }
 
-/// Passes on each page of a list as it arrives.
+/// Passes on the ids of a list as they arrive, so that a timeout does not lose them.
 async fn each_id(region: Region<'_>, kind: Kind, filter: &Filter, mut take: impl FnMut(Id)) -> Result {
-    let mut token = String::new();
-    loop {
-        let (resources, next) = region.page(kind, filter, token).await?;
-        for resource in resources {
-            take(resource.id());
-        }
-        if next.is_empty() {
-            return Ok(());
-        }
-        token = next;
-    }
+    let page = async |token| region.page(kind, filter, token).await;
+    session::each_listed(page, |resource| take(resource.id())).await
 }
 
 /// The words before the cursor. The shell's script passes them after `--`.
