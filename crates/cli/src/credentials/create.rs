@@ -325,12 +325,12 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool) -> Tally {
             grant: Some(wire_grant(&new.grant)),
         };
         let completion = Completion::Repeat("pi credential create --resume FILE".to_owned());
-        required(
-            region.change(completion, Client::create_credential, request).await?.credential,
-            "credential",
-        )?;
+        let answer = region.change(completion, Client::create_credential, request).await?;
 
-        let line = format!("credential/{} created", new.access_key);
+        // A region that already has the access key keeps its record.
+        let outcome =
+            if required(answer.credential, "credential")?.disabled { "stays disabled" } else { "created" };
+        let line = format!("credential/{} {outcome}", new.access_key);
         if is_printed {
             // Standard output is reserved for the keys.
             session.cx.note(&labelled(region.label(), &line));

@@ -84,7 +84,7 @@ fn a_mistake_or_a_region_that_is_down_copies_nothing() {
     home.run("credential copy --from us -r eu,asia ci").fails(Exit::Usage, "with -r REGION");
     home.run("credential copy --from eu -r eu ci").fails(Exit::Usage, "two different regions");
     home.run("credential copy --from usa -r eu ci").fails(Exit::Error, "available regions: asia, eu, us");
-    home.run(&format!("{COPY} ci absent")).fails(Exit::Error, "\"absent\" not found in us.");
+    home.run(&format!("{COPY} ci absent")).fails(Exit::Error, "\"absent\" not found in us. Nothing was");
     home.run(&format!("{COPY} --tenant amce --yes")).fails(Exit::Error, "no credential of tenant \"amce\"");
 
     fake.down("asia");

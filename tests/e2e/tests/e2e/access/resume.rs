@@ -61,7 +61,9 @@ async fn registering_a_key_again_never_widens_it() {
     let narrower = plain.replace("roles: access", "roles: pull");
     assert_has(&resume(&narrower, Exit::Success).await, &["(plain) in eu-west1: tenant zeta, roles pull,"]);
     pi.line("credential disable zeta:plain", Exit::Success).await;
-    assert_has(&resume(&narrower, Exit::Success).await, &["is disabled in eu-west1"]);
+    let again = pi.ok(&["credential", "create", "--resume", &path("plain"), "-r", EU]).await;
+    assert_has(&again.err, &["is disabled in eu-west1"]);
+    assert_has(&again.out, &["stays disabled"]);
 
     cluster.kill(Role::Region, US, 1).await.unwrap();
     assert_has(
