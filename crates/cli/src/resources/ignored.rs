@@ -20,16 +20,20 @@ pub(super) fn refuse<'a>(documents: impl IntoIterator<Item = &'a Document>) -> R
 
 /// Like [`refuse`], but only warns of a document that all its regions have already stored.
 pub(super) async fn refuse_unless_stored(objects: &[Routed<Document>], session: &Session) -> Result {
-    for Routed { id, document, regions } in objects.iter().filter(|it| !it.document.ignored.is_empty()) {
-        for name in regions {
-            // A region that is down must not stop a repetition in the others.
-            let answer = is_stored(session.region(name), id, document).await;
-            if !answer.unwrap_or_else(|failure| failure.is_outage() && regions.len() > 1) {
-                return refuse([document]);
-            }
-        }
-        described(document).for_each(|warning| session.cx.warn(&warning));
-    }
+    let doubtful = Vec::from_iter(objects.iter().filter(|it| !it.document.ignored.is_empty()));
+    let first_new = async |region: Region<'_>| {
+        let own = Vec::from_iter(doubtful.iter().copied().filter(|it| it.goes_to(region)));
+        let answers = region.read_all(&own, async |it| is_stored(region, &it.id, &it.document).await).await;
+
+        // A region that is down must not stop a repetition in the others.
+        own.into_iter().zip(answers).find_map(|(object, answer)| {
+            let passes = answer.unwrap_or_else(|failure| failure.is_outage() && object.regions.len() > 1);
+            (!passes).then_some(&object.document)
+        })
+    };
+    refuse(session.each_region(first_new).await.into_iter().flatten().next())?;
+
+    doubtful.iter().flat_map(|it| described(&it.document)).for_each(|warning| session.cx.warn(&warning));
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use pi_types::pod::Manifest;
 use super::batch::Batch;
 use super::pod;
 use crate::args::{ChangeOptions, Format, IgnoredInChanges, IgnoredInDeletions, ManifestFiles};
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::object::{self, Id};
 use crate::runner::Done;
 use crate::secrets::precheck::VerifyArgs;
@@ -70,6 +70,11 @@ pub(super) async fn pod(
     }
 
     let created = pod::send(region, id, manifest, batch).await;
+    if created.as_ref().is_err_and(Failure::is_interrupt) {
+        // An interrupt itself would count the pod as unchanged.
+        let cause = format!("interrupted: pod \"{name}\" was deleted, but not created again");
+        return Err(Failure::local(cause).advise("Repeat the command"));
+    }
     if created.as_ref().is_err_and(|failure| !failure.may_have_happened()) {
         region.warn(&format!(
             "pod \"{name}\" was deleted, but not created again. Fix the error, and repeat the command"

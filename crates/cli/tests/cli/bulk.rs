@@ -60,6 +60,22 @@ fn bulk_commands_keep_32_requests_in_flight_and_print_in_order() {
 }
 
 #[test]
+fn stored_documents_with_an_ignored_field_are_looked_up_together() {
+    let fake = Fake::start(&["us-central1"], &[]);
+    fake.quota.store(100, Ordering::Relaxed);
+    let home = home_of(&fake);
+    let payload = r#"{"secrets.pi/expires":"1","auths":{"r.test":{"auth":"Ym9iOnB3"}}}"#;
+    let documents =
+        Vec::from_iter(names("held", IN_FLIGHT).iter().map(|name| secret_manifest(name, payload)));
+    home.file("all.yaml", &documents.join("---\n"), 0o600);
+    home.run("secret import -f all.yaml").succeeded();
+
+    *fake.barrier.lock().unwrap() = Some(Arc::new(Barrier::new(IN_FLIGHT)));
+    let applied = home.run("apply -f all.yaml --request-timeout=60s").succeeded();
+    assert_eq!(applied.matches("unchanged").count(), IN_FLIGHT + 1);
+}
+
+#[test]
 fn a_rotation_keeps_32_requests_in_flight() {
     let fake = Fake::start(&["us-central1"], &[]);
     fake.quota.store(100, Ordering::Relaxed);

@@ -84,7 +84,7 @@ impl Update<'_> {
             return self.read_metadata(region).await;
         }
         let failure = match self.access(region).await {
-            Err(failure) if !failure.is(reason::SECRET_NOT_FOUND) => failure,
+            Err(failure) if !failure.is(reason::SECRET_NOT_FOUND) && !failure.is_outage() => failure,
             answer => return answer,
         };
 

@@ -152,6 +152,38 @@ async fn a_login_that_looks_wrong_replaces_none_until_a_person_has_stored_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_advice_for_a_login_that_looks_wrong_lets_its_manifest_pass() {
+    let team = Team::start("manifest-fault-advice").await;
+    team.create(&payload(&[("a.test", "first")]), "").await;
+
+    for logins in [&[("a.test", "")][..], &[("a.test", "second\n")], &[("a.test", "null"), ("b.test", "new")]]
+    {
+        let logins = payload(logins);
+        assert_has(&send(&team, "apply", &logins, Exit::Error).await, &["--force --from-file FILE`"]);
+
+        let file = team.save("payload.json", &logins);
+        let advice = format!("secret update db --all-regions --force --from-file {file}");
+        team.pipeline.line(&advice, Exit::Success).await;
+        send(&team, "apply", &logins, Exit::Success).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_whole_new_payload_names_the_login_that_stays_personal() {
+    let team = Team::start("manifest-personal").await;
+    team.create(&payload(&[("a.test", "first")]), "--annotation=secrets.pi/personal-logins=a.test").await;
+    let warning = ["a.test is marked as personal", "--annotation secrets.pi/personal-logins=`"];
+
+    let second = payload(&[("a.test", "second")]);
+    assert_has(&send(&team, "apply", &second, Exit::Success).await, &warning);
+    assert!(!send(&team, "apply", &second, Exit::Success).await.contains(warning[0]));
+
+    let file = team.save("payload.json", payload(&[("a.test", "third")]));
+    let update = format!("secret update db --all-regions --from-file={file}");
+    assert_has(&team.pipeline.line(&update, Exit::Success).await, &warning);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manifest_keeps_the_annotations_of_pi_and_replaces_the_others() {
     let team = Team::start("manifest-marks").await;
     let logins = payload(&[("a.test", "first")]);
