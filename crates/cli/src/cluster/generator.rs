@@ -39,7 +39,7 @@ struct Run {
 
 /// The options for the last steps of a restore, which a mere mistake in the files must not stop.
 pub(super) fn after_restore() -> [OsString; 1] {
-    ["--after-restore".into()]
+    ["--repair".into()]
 }
 
 impl<'a> Generator<'a> {

@@ -52,7 +52,7 @@ const GUIDES: &str = "/usr/share/doc/pi-secrets/operating";
 
 /// Adds the way out to a missing permission for the chart's only cluster-wide objects.
 pub(super) fn explain_policy(failure: Failure) -> Failure {
-    let text = failure.to_string();
+    let text = failure.cause.to_string();
     if !text.contains("validatingadmissionpolic") || !text.contains("forbidden") {
         return failure;
     }

@@ -42,9 +42,10 @@ pub(crate) struct Generate {
     /// retired seal keys that it needs.
     #[arg(long, value_name = "BACKUP", conflicts_with_all = ["new", "import"])]
     backup: Option<PathBuf>,
-    /// Generate for the last steps of `pi cluster restore`, which no longer name the backup.
+    /// Only warn of a mistake that stops no server. For a recovery, for `pi cluster deploy --force`,
+    /// and for the last steps of `pi cluster restore`, which no longer name the backup.
     #[arg(long, hide = true)]
-    after_restore: bool,
+    repair: bool,
     /// Write everything below this directory, with a copy of `keys`. For the dry runs of `pi`.
     #[arg(long, value_name = "DIR", hide = true, conflicts_with = "import")]
     preview: Option<PathBuf>,
@@ -62,7 +63,7 @@ impl Generate {
             renews_all: self.renew,
             format: &self.format,
             backup: self.backup.as_deref(),
-            is_repair: self.backup.is_some() || self.after_restore,
+            is_repair: self.backup.is_some() || self.repair,
             preview: self.preview.as_deref(),
             warnings,
         };

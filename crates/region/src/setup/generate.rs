@@ -55,8 +55,8 @@ pub(crate) struct Options<'a> {
     pub format: &'a [NodeChoice],
     /// A backup that the nodes must be able to decrypt.
     pub backup: Option<&'a Path>,
-    /// Whether this run is part of a restore or of a key's rotation. A mistake that stops no server
-    /// must not stop those, so it only gets a warning.
+    /// Whether this run is part of a restore, a recovery or a key's rotation. A mistake that stops
+    /// no server must not stop those, so it only gets a warning.
     pub is_repair: bool,
     /// The directory that gets all output instead of the cluster file's.
     pub preview: Option<&'a Path>,

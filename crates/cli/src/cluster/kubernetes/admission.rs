@@ -274,6 +274,11 @@ fn kind_of_pod(workload: &Value) -> (String, bool) {
     (app.to_owned(), is_held(pod_spec(workload)))
 }
 
+/// The errors about a field that the real change removes. The dry run keeps that field if Helm 3 or
+/// a GitOps tool owns it.
+const OF_KEPT_FIELD: [&str; 4] =
+    ["Duplicate value", "may only be used when", "may not be specified when", "may not specify more than 1"];
+
 /// The errors of a dry run that the real change would meet too.
 fn refusals(printed: &str, sender: Sender) -> Vec<String> {
     let is_false_alarm = |line: &str| {
@@ -297,6 +302,7 @@ fn refusals(printed: &str, sender: Sender) -> Vec<String> {
     }
 
     errors.retain(|error| !is_false_alarm(error.lines().next().unwrap_or_default()));
+    errors.retain(|error| !OF_KEPT_FIELD.iter().any(|it| error.contains(it)));
     errors.iter().map(|error| error.replace("error when creating \"STDIN\": ", "")).collect()
 }
 
@@ -308,6 +314,7 @@ mod tests {
     fn only_errors_that_the_real_change_would_meet_are_refusals() {
         let printed = r#"Warning: would violate PodSecurity "restricted:latest"
 Error from server (NotFound): rolebindings.rbac.authorization.k8s.io "pi-check" not found
+The Service "pi-gateway" is invalid: spec.ports[1].name: Duplicate value: "grpc"
 Error from server (Forbidden): services "pi-node-4" is forbidden: exceeded quota: team
 Error from server (Forbidden): roles.rbac.authorization.k8s.io "pi-check" is forbidden: user "a" is attempting to grant
 {APIGroups:["apps"], Resources:["statefulsets"], Verbs:["delete"]}

@@ -56,13 +56,14 @@ impl<'a> Plan<'a> {
             is_forced: args.force,
         };
         let checked = release.check(&request, cx).await?;
-        if args.hold.is_empty() && !args.force {
-            release.check_may_end_hold(cx).await?;
+
+        if args.hold.is_empty() {
+            args.unless_forced(release.check_may_end_hold(cx).await, cx)?;
         }
         let operator = release::operator_context(file, preview, cx);
-        if !args.force {
-            release.check_losses(&checked.rendered, operator.as_ref().unwrap_or(cx)).await?;
-        }
+        let losses = release.check_losses(&checked.rendered, operator.as_ref().unwrap_or(cx)).await;
+        args.unless_forced(losses, cx)?;
+
         if let (Ok(_), Some(cx)) = (&release.leader, &operator) {
             versions::check(file, region, cx).await?;
             issuers::check(file, region, &issuers::of_region(region), cx).await?;

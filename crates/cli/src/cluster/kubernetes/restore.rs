@@ -269,6 +269,9 @@ impl Restore<'_> {
         if let Some(knowledge) = restored.get() {
             tasks.extend(self.tasks(knowledge, cx));
         }
+        if outcome.is_err() {
+            tasks.extend(self.damage.get().check(region).err().map(|damage| damage.to_string()));
+        }
         generator::print_tasks(&tasks, cx);
         outcome.and_then(|()| self.damage.get().check(region))
     }

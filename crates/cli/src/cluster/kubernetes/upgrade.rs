@@ -17,6 +17,9 @@ use crate::cluster::workload::name_of;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
+/// The beginning of Helm's error if the release has an unfinished upgrade.
+const HELM_IS_BUSY: &str = "another operation";
+
 impl Release<'_> {
     /// Runs `helm upgrade`. Returns the name of the new rollout Job, unless a node is held.
     pub(super) async fn upgrade(
@@ -42,6 +45,12 @@ impl Release<'_> {
             }
             Err(failure) => self.failed("upgrade the Helm release", &failure),
         };
+
+        // Helm has created nothing then, so a running hook belongs to another command.
+        if failure.cause.to_string().contains(HELM_IS_BUSY) {
+            helm.may_have_hook.set(false);
+            return Err(failure);
+        }
 
         // A hook that has refused keeps its pod, which has the log.
         if let Some(log) = self.refusal_of_hook(&earlier).await {

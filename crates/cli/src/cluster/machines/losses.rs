@@ -19,9 +19,6 @@ pub(super) async fn check(
     install: &InstallOptions<'_>,
     cx: &Context,
 ) -> Result {
-    if args.force {
-        return Ok(());
-    }
     let file = installer.file;
     let gateways = in_use(file).await;
     let mut losses = Losses::default();

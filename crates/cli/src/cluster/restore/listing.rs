@@ -50,7 +50,7 @@ pub(super) async fn of_region(
         let mut nodes = status.nodes.iter().filter_map(|node| node.status.as_ref());
         let origin = if region.name.as_str() != backup.region {
             Origin::OtherRegion
-        } else if nodes.all(|node| backup.is_of_group(&node.group_id)) {
+        } else if nodes.any(|node| backup.is_of_group(&node.group_id)) {
             Origin::OwnGroup
         } else {
             Origin::OtherGroup

@@ -121,7 +121,9 @@ impl Revocations<'_> {
         if in_saved == at_first && unsaved.is_none() {
             return Ok(amended);
         }
-        cx.note("note: credentials have changed after the first saved backup, so they are compared again");
+        cx.note(
+            "note: credentials may have changed after the first saved backup, so they are compared again",
+        );
         self.amend(saved.as_ref(), unsaved).await
     }
 

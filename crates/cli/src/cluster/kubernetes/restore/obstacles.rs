@@ -34,7 +34,10 @@ impl Restore<'_> {
         let change = Change { held: Some(held), wanted: &wanted, secrets: &secrets };
 
         let mut obstacles = release.ask_kubernetes(&change, cx).await.obstacles;
-        obstacles.extend(self.try_old_pods().await);
+        // A pod on a lost machine would delay the restore of a region that is down.
+        if release.serves() {
+            obstacles.extend(self.try_old_pods().await);
+        }
         release.refuse_obstacles(&obstacles, self.args.force, cx)
     }
 

@@ -9,6 +9,8 @@ use crate::cluster::kubernetes::objects::CLAIM;
 use crate::cluster::kubernetes::release::Applier;
 use crate::failure::Failure;
 
+const FINISH: &str = "To finish the restore, remove the cause, and repeat the command";
+
 impl Restore<'_> {
     /// Adds the state of the region to a failure of the steps 2 to 5.
     pub(super) async fn with_outage(&self, failure: Failure) -> Failure {
@@ -24,15 +26,14 @@ impl Restore<'_> {
                 return Failure::local(format!("{failure}\nThe old nodes {old:?} were not stopped{later}"));
             }
             Ok(now) if now.serving_nodes().iter().any(|id| region.nodes.contains_key(id)) => {
-                "The region is down or incomplete, and may already have accepted new writes"
+                // `deploy --hold` refuses a region that serves, so there is no way back to offer.
+                let state = "The region is down or incomplete, and may already have accepted new writes";
+                return Failure::local(format!("{failure}\n{state}")).advise(FINISH);
             }
             Ok(_) => "The region is down",
             Err(_) => "The region is down if the old nodes have stopped",
         };
-        Failure::local(format!("{failure}\n{state}")).advise(format!(
-            "To finish the restore, remove the cause, and repeat the command{}",
-            self.way_back(&old)
-        ))
+        Failure::local(format!("{failure}\n{state}")).advise(format!("{FINISH}{}", self.way_back(&old)))
     }
 
     /// The nodes that this run replaces. Empty if an earlier run has stopped them.

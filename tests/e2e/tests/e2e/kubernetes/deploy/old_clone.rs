@@ -26,7 +26,7 @@ async fn only_force_removes_a_name_the_backups_or_a_region() {
     let losses = ["lose pi.invalid", "lose region eu-west1", "no longer take scheduled backups", "--force"];
     operator.refused("deploy", &losses).await;
 
-    assert_has(&operator.ok("deploy --force").await, &["Uninstall region eu-west1"]);
+    assert_has(&operator.ok("deploy --force").await, &["lose pi.invalid", "Uninstall region eu-west1"]);
     operator.ok("deploy").await;
 }
 

@@ -252,7 +252,7 @@ async fn generate_refuses_a_key_beside_a_certificate_unless_git_ignores_the_file
         sh(&cluster, &format!("{repository}; cat leaf.key chain.crt >user.crt"));
         let ran = cluster.generate(&[]).await.unwrap();
         assert_fails(&ran, "user.crt contains a private key");
-        let restoring = cluster.generate(&["--after-restore"]).await.unwrap();
+        let restoring = cluster.generate(&["--repair"]).await.unwrap();
         assert_succeeds(&restoring, "warning: user.crt contains a private key");
         sh(&cluster, &format!("{}; mv new.crt user.crt; mv new.key keys/user.key", advice(&ran.err)));
         assert_accepted(&cluster, "split").await;

@@ -58,6 +58,6 @@ async fn a_setting_without_effect_stops_everything_but_a_repair() {
     ] {
         cluster.write_file(&format!("{NODE}\nsettings.{settings}")).unwrap();
         assert_refused(&cluster, &[], cause).await;
-        assert_succeeds(&cluster.generate(&["--after-restore"]).await.unwrap(), "Wrote hosts/");
+        assert_succeeds(&cluster.generate(&["--repair"]).await.unwrap(), "Wrote hosts/");
     }
 }

@@ -15,7 +15,7 @@ async fn assert_needs_force(machines: &Machines, loss: &str) {
     for command in ["deploy --dry-run", "deploy"] {
         assert_has(&assert_changes_nothing(machines, command, Exit::Error).await, &[loss, "--force"]);
     }
-    run(machines, "deploy --force", Exit::Success).await;
+    assert_has(&run(machines, "deploy --force", Exit::Success).await, &[loss]);
     run(machines, "deploy", Exit::Success).await;
 }
 
