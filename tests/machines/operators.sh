@@ -126,6 +126,10 @@ succeeds deploy
 on 'cd /etc/pi-region; pi-region seal key-file own; tail -n 1 seal.keys >>own; chown pi-region: own; mv own seal.keys' 3
 fails deploy
 key_id=$(sed -n 's/.*lacks the seal key \([0-9a-f]*\),.*/\1/p' "$work/log")
+forget_connections
+fails eval "$(commands rare-cases.md 'A node has a seal key')"
+shows 'matches cluster.toml' 'still have a seal key'
+timeout 120 sh -c "while pi cluster keys -r us-central1 | grep $key_id; do sleep 1; done"
 follow rare-cases.md 'A node has a seal key'
 follow sealing.md 'Rotate the key'
 

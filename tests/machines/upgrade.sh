@@ -8,10 +8,7 @@ make_image "$released"
 start_machines packages 1 2 3 10
 sudo apt-get install --yes "$released"/pi_*.deb "$released"/pi-secrets_*.deb
 follow production.md '2. '
-# The `deploy` of 0.7.0 fails on hardened machines.
-pi-region generate cluster.toml --new
-for host in hosts/*; do ssh "${host#*/}" sudo pi-region install - <"$host"; done
-pi --config config cluster form -f cluster.toml
+follow production.md '3. '
 follow production.md '4. '
 follow production.md '5. '
 start_client
