@@ -44,14 +44,32 @@ pub const AWAIT_HEALTHY: &str = "await_sync 'Succeeded Synced Healthy'";
 
 /// Installs the region from Git, up to the step that forms it.
 pub async fn install(site: &mut Site<'_>) -> Result<()> {
-    let argo = Argo::start(&site.cluster.control_plane).await?;
-    let repository = argo.repository();
-    site.argo = Some(argo);
-
-    site.run(&format!("{CREATE_CLONE}\ngit remote add origin {repository}")).await?;
+    start_argo(site).await?;
     site.follow("Prepare the repository", "--new").await?;
     create_application(site).await?;
     site.run("await_sync 'Succeeded Synced Progressing'").await.map(drop)
+}
+
+/// Argo CD takes over a region that Helm has installed, and restarts no node. A commit then
+/// replaces a node.
+pub async fn adopt_a_helm_release(site: &mut Site<'_>) -> Result<()> {
+    let before = site.pods(UID).await?;
+    start_argo(site).await?;
+    site.follow("Switch from Helm to Argo CD", "git push").await?;
+    create_application(site).await?;
+    site.run(AWAIT_HEALTHY).await?;
+    site.follow("Switch from Helm to Argo CD", "delete secrets").await?;
+    ensure!(site.pods(UID).await? == before, "the switch has restarted a node");
+
+    replace_a_node(site).await
+}
+
+/// Starts Argo CD, and makes the operator's directory a clone of its repository.
+async fn start_argo(site: &mut Site<'_>) -> Result<()> {
+    let argo = Argo::start(&site.cluster.control_plane).await?;
+    let repository = argo.repository();
+    site.argo = Some(argo);
+    site.run(&format!("{CREATE_CLONE}\ngit remote add origin {repository}")).await.map(drop)
 }
 
 async fn create_application(site: &Site<'_>) -> Result<()> {
