@@ -350,6 +350,21 @@ fn an_unknown_name_does_not_keep_the_other_credentials_enabled() {
     assert_eq!(disabled(&fake), [key]);
 }
 
+/// The region answers for the held credentials only once it has a request for each of them.
+#[test]
+fn many_credentials_are_disabled_together_and_printed_in_order() {
+    let (home, fake) = operator_of(Fake::start(&["us-central1"], &[]));
+    let names = ["first", "held-c", "held-b", "held-a", "last"];
+    for name in names {
+        create(&home, name, &["--tenant=acme"]);
+    }
+
+    *fake.barrier.lock().unwrap() = Some(std::sync::Arc::new(tokio::sync::Barrier::new(3)));
+    let out = home.run(&format!("credential disable {} --request-timeout=60s", names.join(" "))).succeeded();
+    let printed = out.lines().map(|line| line.split_once("credential/").unwrap().1);
+    assert_eq!(Vec::from_iter(printed), names.map(|name| format!("acme:{name} disabled")));
+}
+
 #[test]
 fn a_name_selects_a_credential_only_if_it_is_unique() {
     let (home, fake) = operator(&[]);

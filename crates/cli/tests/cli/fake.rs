@@ -62,7 +62,8 @@ pub struct Fake {
     pub fails_fast: Arc<AtomicBool>,
     /// The tenant's quota of secrets in each region.
     pub quota: Arc<AtomicUsize>,
-    /// If set, each request for a secret whose name begins with `held` waits at this barrier.
+    /// If set, each request for a secret or a credential whose name begins with `held` waits at
+    /// this barrier.
     pub barrier: Arc<Mutex<Option<Arc<tokio::sync::Barrier>>>>,
     /// The number of requests to update a secret, with dry runs.
     pub updates: Arc<AtomicUsize>,
@@ -164,7 +165,7 @@ impl Fake {
         }
     }
 
-    async fn hold(&self, name: &str) {
+    pub async fn hold(&self, name: &str) {
         let barrier = self.barrier.lock().unwrap().clone();
         if let Some(barrier) = barrier.filter(|_| name.starts_with("held")) {
             barrier.wait().await;

@@ -112,6 +112,11 @@ impl Credentials for Fake {
         request: Request<SetCredentialDisabledRequest>,
     ) -> Reply<SetCredentialDisabledResponse> {
         let message = request.get_ref().clone();
+        let name =
+            |all: &BTreeMap<String, Credential>| Some(all.get(&message.access_key_id)?.principal.clone());
+        let name = self.credentials.lock().unwrap().get(&message.region).and_then(name);
+        self.hold(&name.unwrap_or_default()).await;
+
         self.admin(&request, &message.region, |stored| {
             let found =
                 stored.get_mut(&message.access_key_id).ok_or_else(|| not_found(&message.access_key_id))?;

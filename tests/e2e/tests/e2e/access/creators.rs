@@ -67,6 +67,20 @@ async fn a_tenant_finds_and_disables_the_keys_that_a_leaver_has_created() {
 }
 
 #[tokio::test]
+async fn a_caller_that_names_its_own_key_first_still_disables_the_others() {
+    with_cluster(|shell| {
+        create(shell, None, "alice", "--tenant $TENANT --role admin,manage");
+        for name in ["laptop", "builds"] {
+            create(shell, Some("alice"), name, "--tenant $TENANT --role pull");
+        }
+
+        revoke(shell, "pi --config alice.yaml credential disable alice laptop builds --force");
+        assert_eq!(["alice", "laptop", "builds"].map(|name| works(shell, name)), [false; 3]);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_revocation_follows_the_creators_and_never_suggests_the_callers_own_key() {
     with_cluster(|shell| {
         let first = create(shell, None, "first", "--operator");
