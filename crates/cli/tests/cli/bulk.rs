@@ -40,6 +40,10 @@ fn bulk_commands_keep_32_requests_in_flight_and_print_in_order() {
 
     write_manifests(&home, &names, "first");
     run("create -f all.yaml -o name").prints(&listed);
+    assert_eq!(
+        run("create -f all.yaml").exits(Exit::Error).err.matches("already exists").count(),
+        names.len()
+    );
     write_manifests(&home, &names, "second");
     run("apply -f all.yaml -o name").prints(&listed);
 

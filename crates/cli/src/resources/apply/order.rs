@@ -141,10 +141,16 @@ impl Shipment<'_> {
         lane_of: impl Fn(&I) -> K,
         create: impl AsyncFn(I) -> Result<Done>,
     ) {
+        let group_size = || self.batch.free(sender.region, kind).max(1);
         let mut objects = objects.into_iter();
+        sender.send(objects.by_ref().take(group_size()), &lane_of, &create).await;
+
+        // A refusal reports no free places, and a repeated `create -f` gets only refusals.
+        if objects.len() > 1 && !sender.has_stopped() {
+            self.batch.ask_for_free(sender.region, kind).await;
+        }
         while objects.len() > 0 {
-            let group = objects.by_ref().take(self.batch.free(sender.region, kind).max(1));
-            sender.send(group, &lane_of, &create).await;
+            sender.send(objects.by_ref().take(group_size()), &lane_of, &create).await;
         }
     }
 
