@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 
 use crate::backups::{self, SCHEDULE};
-use crate::site::Site;
+use crate::site::{DEPLOY, Site};
 use crate::stages::{UID, UNINSTALL};
 use crate::{guide, restores};
 
@@ -105,7 +105,8 @@ async fn restore(site: &mut Site<'_>) -> Result<()> {
 
 async fn remove(site: &mut Site<'_>) -> Result<()> {
     site.second_region = None;
-    site.deploy().await?;
+    site.refused(DEPLOY, "would lose region eu-west1").await?;
+    site.run(&format!("{DEPLOY} --force")).await?;
     site.await_one_gateway().await?;
     site.run(&in_second_region(&guide::block(UNINSTALL, "uninstall")?)).await?;
 
