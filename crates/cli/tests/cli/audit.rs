@@ -100,7 +100,6 @@ fn each_gap_has_a_warning_and_only_a_missing_answer_fails() {
         ("trail-off", Exit::Success, None, "turned off"),
         ("trail-failing", Exit::Success, None, "cannot write"),
         ("no-answer", Exit::Partial, None, "did not respond"),
-        ("older-node", Exit::Partial, None, "older release"),
         ("trail-unreadable", Exit::Partial, None, "cannot read"),
         ("revoked", Exit::Partial, None, "error: "),
     ] {

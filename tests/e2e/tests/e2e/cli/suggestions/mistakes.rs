@@ -6,6 +6,7 @@ use pi_e2e::Exit;
 /// Creates the files and secrets that the mistakes need.
 pub const SETUP: &str = r#"set -e
 echo '{"auths":{"r.example.com":{"username":"bob","password":"s3cret"}}}' >login.json
+sed s/s3cret/null/ login.json >null.json
 pi secret create db --from-file=login.json
 pi secret create far --from-file=login.json -r eu-west1
 pi pod create web --image=r.example.com/web
@@ -106,8 +107,9 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi pod create web --image=r.example.com/web", Exit::Error, "already exists").repaired(),
     mistake("pi apply -f regions.yaml -r us-central1", Exit::Error, "for several regions"),
     mistake("pi secret update db -l team=db --expect-revision 1", Exit::Error, "has been modified"),
-    mistake("pi secret create db --docker-server=r.example.com --docker-username=bob --docker-password=null --dry-run=client -o yaml | pi apply -f -", Exit::Error, "placeholder")
-        .with(&[("REGISTRY", "r.example.com")]),
+    mistake("pi secret create db --from-file=null.json --dry-run=client -o yaml | pi apply -f -", Exit::Error, "placeholder")
+        .with(&[("FILE", "null.json")])
+        .repaired(),
     mistake("pi secret update db --expires 5d >/dev/null 2>&1; pi secret update db --from-file=login.json", Exit::Success, "expiry date")
         .with(&[("TIME", "never")]),
     mistake("pi secret rotate db --docker-server=r.example.com --docker-password-stdin --expires never", Exit::Success, "only its date"),
