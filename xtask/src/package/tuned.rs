@@ -2,7 +2,7 @@
 //!
 //! The servers are built twice. The first build counts how often each branch is taken while
 //! `pi-bench` loads it. The second one is optimised for those counts, and across crates (link-time
-//! optimisation, LTO). `docs/benchmarks.md` shows what they save together.
+//! optimisation, LTO).
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! `pi credential copy` with more credentials than one page has. It prints the time and the memory
-//! for `docs/benchmarks.md`, at the sizes in `PI_COPY_CREDENTIALS`.
+//! at the sizes in `PI_COPY_CREDENTIALS`.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
