@@ -57,7 +57,8 @@ pub async fn adopt_a_helm_release(site: &mut Site<'_>) -> Result<()> {
     start_argo(site).await?;
     site.follow("Switch from Helm to Argo CD", "git push").await?;
     create_application(site).await?;
-    site.run(AWAIT_HEALTHY).await?;
+    // The objects already match the commit, so no sync runs, and the state has no phase.
+    site.run("await_sync ' Synced Healthy'").await?;
     site.follow("Switch from Helm to Argo CD", "delete secrets").await?;
     ensure!(site.pods(UID).await? == before, "the switch has restarted a node");
 
