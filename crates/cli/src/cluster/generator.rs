@@ -37,8 +37,9 @@ struct Run {
     outcome: Result,
 }
 
-/// The options for the last steps of a restore, which a mere mistake in the files must not stop.
-pub(super) fn after_restore() -> [OsString; 1] {
+/// The options for a recovery and the last steps of a restore, which a mere mistake in the files
+/// must not stop.
+pub(super) fn repair_options() -> [OsString; 1] {
     ["--repair".into()]
 }
 

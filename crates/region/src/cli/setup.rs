@@ -42,8 +42,8 @@ pub(crate) struct Generate {
     /// retired seal keys that it needs.
     #[arg(long, value_name = "BACKUP", conflicts_with_all = ["new", "import"])]
     backup: Option<PathBuf>,
-    /// Only warn of a mistake that stops no server. For a recovery, for `deploy --force`, and for
-    /// the last steps of `pi cluster restore`, which no longer name the backup.
+    /// Only warn of a mistake that stops no server. For a recovery, and for the last steps of
+    /// `pi cluster restore`, which no longer name the backup.
     #[arg(long, hide = true)]
     repair: bool,
     /// Write everything below this directory, with a copy of `keys`. For the dry runs of `pi`.

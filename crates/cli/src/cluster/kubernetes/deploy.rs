@@ -12,10 +12,12 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 
 use super::chart::Overrides;
 use super::helm::Helm;
+use super::kubectl::Kubectl;
+use super::objects::Objects;
 use super::plan::Plan;
 use super::release::{Applier, Release};
 use super::{GUIDES, interrupt, place};
@@ -37,8 +39,13 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
         places.push((region, place::connect(file, region, &args.kubernetes, cx).await?));
     }
 
+    let mut options = args.generate_options();
+    if !args.hold.is_empty() || join_all(places.iter().map(|(_, it)| has_hold(it))).await.contains(&true) {
+        options.extend(generator::repair_options());
+    }
+
     let generator = Generator::new(file, args.ca_key.as_deref());
-    let preview = generator.preview(&args.generate_options()).await?;
+    let preview = generator.preview(&options).await?;
     let check = |(region, kubectl)| Plan::check(file, region, kubectl, args, &preview, cx);
     let mut plans = try_join_all(places.into_iter().map(check)).await?;
     if cx.dry_run.is_set() {
@@ -52,7 +59,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
     plans.sort_by_key(|plan| !plan.changes_nodes());
     plans.iter().for_each(|plan| plan.print(cx));
     let steps = async {
-        generator.generate(&args.generate_options(), cx).await?;
+        generator.generate(&options, cx).await?;
         if args.hold.is_empty() {
             change(file, &plans, cx).await
         } else {
@@ -77,6 +84,11 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
     tasks.extend(generator.tasks());
     generator::print_tasks(&tasks, cx);
     outcome.map(drop)
+}
+
+/// Whether a node is held, so that this run ends a recovery or a restore. Step 1 reports an error.
+async fn has_hold(kubectl: &Kubectl) -> bool {
+    kubectl.get(&["statefulsets"]).await.is_ok_and(|sets| !Objects(sets).held_nodes().is_empty())
 }
 
 /// Steps 2 to 4. Returns the operator's tasks.

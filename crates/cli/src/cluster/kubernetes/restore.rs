@@ -231,14 +231,14 @@ impl Restore<'_> {
     /// Finishes an earlier run that has restored the data.
     async fn resume(&self, cx: &Context) -> Result {
         cx.note(&self.advice.earlier_run());
-        self.check(BTreeSet::new(), &self.generator.preview(&generator::after_restore()).await?, cx).await?;
+        self.check(BTreeSet::new(), &self.generator.preview(&generator::repair_options()).await?, cx).await?;
         if cx.dry_run.is_set() {
             cx.line(format!("region/{} is already restored (dry run)", self.release.region.name));
             return Ok(());
         }
 
         self.change(cx, async {
-            self.generator.generate(&generator::after_restore(), cx).await?;
+            self.generator.generate(&generator::repair_options(), cx).await?;
             self.release.apply_secrets(cx).await?;
             self.finish(" by an earlier run", cx).await.map(|()| Knowledge::Partial)
         })

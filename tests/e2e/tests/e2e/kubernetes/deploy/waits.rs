@@ -55,6 +55,26 @@ async fn a_hook_without_a_pod_shows_its_cause_and_does_not_outlive_the_command()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_that_a_colleague_has_overtaken_leaves_her_hook() {
+    let Some(operator) = Operator::installed().await else { return };
+    let helm_after_colleague = format!(
+        r#"#!/bin/bash
+        PATH=${{PATH#*:}}
+        if [[ $1 = upgrade && $* != *--dry-run* ]]; then
+            helm "$@" &>/dev/null & echo $! >~/colleague
+            until [ "$({HOOKS})" ]; do kill -0 $! || exit; sleep 0.1; done
+        fi
+        exec helm "$@""#
+    );
+    std::fs::write(operator.in_home("helm"), helm_after_colleague).unwrap();
+
+    let overtaken = operator.run(&format!("chmod +x ~/helm; PATH=~:$PATH {WITH_HOOK}")).await;
+    let hooks = operator.ok(&format!("{HOOKS}; kill $(<~/colleague)")).await;
+    assert_has(&overtaken.err, &["another operation"]);
+    assert_has(&hooks, &["job.batch/pi-check"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_ends_only_for_a_recovered_node_or_one_that_cannot_be_asked() {
     let Some(operator) = Operator::installed().await else { return };
     operator.edit("[1, 2, 3]", "[1, 4, 5]\nremoved = [2, 3]");
@@ -78,6 +98,27 @@ async fn a_hold_ends_only_for_a_recovered_node_or_one_that_cannot_be_asked() {
         operator.answer_exec(unanswered).await;
         assert_has(&operator.ok(&dry_run).await, &["cannot check that the held node 1"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_git_would_take_stops_a_forced_deployment_but_no_recovery() {
+    let Some(operator) = Operator::installed().await else { return };
+    operator
+        .ok("cp keys/ca/ca.crt trusted.crt
+             pi --config config config set-cluster pi --certificate-authority trusted.crt
+             cat keys/ca/ca.key >>trusted.crt")
+        .await;
+    let exposed = "trusted.crt contains a private key";
+    operator.refused("deploy --force", &[exposed]).await;
+
+    operator.edit("[1, 2, 3]", "[1, 4, 5]\nremoved = [2, 3]");
+    operator.run("deploy --hold 1").await;
+    operator.start_pod(1).await;
+    assert_has(&operator.ok("deploy --hold 1").await, &[exposed, "node/1 is held"]);
+
+    operator.answer_exec(&format!(r#"{} recover*) echo '{{"voters": [[1]]}}';;"#, describes(1, true))).await;
+    let ended = operator.ok(&format!("{WITH_EXEC} deploy --dry-run")).await;
+    assert_has(&ended, &[exposed, "passes the checks"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
