@@ -10,7 +10,7 @@ mod needs;
 mod quota;
 mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -151,7 +151,19 @@ impl Inquiry<'_> {
             Applier::GitOps => Sender::Other,
         };
         let apply = ["apply", "--server-side", "--force-conflicts", "--field-manager=helm"];
-        self.try_objects(&apply, objects, sender).await
+        let tried = self.try_objects(&apply, objects, sender).await;
+        if !tried.refusals.iter().any(|it| may_be_of_kept_field(it)) {
+            return tried;
+        }
+
+        // A new object keeps no field, and Kubernetes validates it before it finds the name taken.
+        let as_new = self.try_objects(&["create"], objects, sender).await.refusals.into_iter();
+        let invalid = as_new.filter(|it| it.contains("is invalid") && !it.contains("already allocated"));
+        let others = tried.refusals.into_iter().filter(|it| !may_be_of_kept_field(it));
+
+        // These lack the defaults of the present objects, so all of them count as changed.
+        let admitted = objects.iter().copied().cloned().collect();
+        Tried { admitted, refusals: Vec::from_iter(BTreeSet::from_iter(others.chain(invalid))) }
     }
 
     async fn try_pod(&self, workload: &Value, wanted: &Objects) -> Tried {
@@ -274,10 +286,13 @@ fn kind_of_pod(workload: &Value) -> (String, bool) {
     (app.to_owned(), is_held(pod_spec(workload)))
 }
 
-/// The errors about a field that the real change removes. The dry run keeps that field if Helm 3 or
-/// a GitOps tool owns it.
-const OF_KEPT_FIELD: [&str; 4] =
-    ["Duplicate value", "may only be used when", "may not be specified when", "may not specify more than 1"];
+/// Whether an error can be about a field that the real change removes. The dry run keeps that field
+/// if Helm 3 or a GitOps tool owns it.
+fn may_be_of_kept_field(error: &str) -> bool {
+    ["Duplicate value", "may only be used when", "may not be specified when", "may not specify more than 1"]
+        .iter()
+        .any(|conflict| error.contains(conflict))
+}
 
 /// The errors of a dry run that the real change would meet too.
 fn refusals(printed: &str, sender: Sender) -> Vec<String> {
@@ -302,7 +317,6 @@ fn refusals(printed: &str, sender: Sender) -> Vec<String> {
     }
 
     errors.retain(|error| !is_false_alarm(error.lines().next().unwrap_or_default()));
-    errors.retain(|error| !OF_KEPT_FIELD.iter().any(|it| error.contains(it)));
     errors.iter().map(|error| error.replace("error when creating \"STDIN\": ", "")).collect()
 }
 
@@ -314,7 +328,6 @@ mod tests {
     fn only_errors_that_the_real_change_would_meet_are_refusals() {
         let printed = r#"Warning: would violate PodSecurity "restricted:latest"
 Error from server (NotFound): rolebindings.rbac.authorization.k8s.io "pi-check" not found
-The Service "pi-gateway" is invalid: spec.ports[1].name: Duplicate value: "grpc"
 Error from server (Forbidden): services "pi-node-4" is forbidden: exceeded quota: team
 Error from server (Forbidden): roles.rbac.authorization.k8s.io "pi-check" is forbidden: user "a" is attempting to grant
 {APIGroups:["apps"], Resources:["statefulsets"], Verbs:["delete"]}

@@ -1,5 +1,7 @@
 //! What the commands ask Kubernetes before they change anything.
 
+use std::net::TcpListener;
+
 use pi_e2e::{US, assert_has, in_sandbox};
 use serde_json::json;
 
@@ -79,4 +81,23 @@ async fn a_refused_pod_stops_a_deployment_but_no_renewal() {
     operator.ok(&format!("{AS_ADMINISTRATOR}; deploy --dry-run")).await;
     operator.set_quota("limits.cpu", "0", "4").await;
     operator.refused("deploy", &["limits limits.cpu to 4, but 5 are needed"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_conflict_with_a_field_that_the_change_removes_is_no_obstacle_but_one_in_the_values_is() {
+    let Some(operator) = Operator::new().await else { return };
+    operator.edit("nodes = [1, 2, 3]", "nodes = [1, 2, 3]\nkubernetes.gitops = true");
+    let deploy = "pi cluster deploy -f cluster.toml --wait $WAIT --chart $CHART";
+    let render = "helm template pi $CHART -n $NS --no-hooks -f us-central1/values.yaml -f values.yaml";
+    operator.ok(&format!("{deploy} --new && {render} | kubectl apply -f -")).await;
+
+    // The dry run adds the new port to the Service, beside the old one of the same name.
+    let gateway = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = gateway.local_addr().unwrap().port();
+    let moved = format!("sed -i 's/port = [0-9]*/port = {port}/' cluster.toml && {deploy} --dry-run");
+    assert!(!operator.ok(&moved).await.contains("cannot succeed"));
+
+    let volume = "{name: extra, emptyDir: {}, configMap: {name: extra}}";
+    operator.write("values.yaml", &format!("{VALUES}gateway: {{volumes: [{volume}]}}"));
+    operator.refused(deploy, &["Deployment", "may not specify more than 1 volume type"]).await;
 }
