@@ -69,16 +69,16 @@ pub(super) async fn pod(
         region.line(&format!("pod \"{name}\" deleted"));
     }
 
-    let created = pod::send(region, id, manifest, batch).await;
-    if created.as_ref().is_err_and(Failure::is_interrupt) {
+    let is_gone = format!("pod \"{name}\" was deleted, but not created again");
+    match pod::send(region, id, manifest, batch).await {
         // An interrupt itself would count the pod as unchanged.
-        let cause = format!("interrupted: pod \"{name}\" was deleted, but not created again");
-        return Err(Failure::local(cause).advise("Repeat the command"));
+        Err(failure) if failure.is_interrupt() => {
+            Err(Failure::local(format!("interrupted: {is_gone}")).advise("Repeat the command"))
+        }
+        Err(failure) if !failure.may_have_happened() => {
+            region.warn(&format!("{is_gone}. Fix the error, and repeat the command"));
+            Err(failure)
+        }
+        created => created.map(as_replaced),
     }
-    if created.as_ref().is_err_and(|failure| !failure.may_have_happened()) {
-        region.warn(&format!(
-            "pod \"{name}\" was deleted, but not created again. Fix the error, and repeat the command"
-        ));
-    }
-    created.map(as_replaced)
 }

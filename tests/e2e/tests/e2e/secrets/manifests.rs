@@ -180,7 +180,14 @@ async fn a_whole_new_payload_names_the_login_that_stays_personal() {
 
     let file = team.save("payload.json", payload(&[("a.test", "third")]));
     let update = format!("secret update db --all-regions --from-file={file}");
-    assert_has(&team.pipeline.line(&update, Exit::Success).await, &warning);
+    let warned = team.pipeline.line(&update, Exit::Success).await;
+    assert_has(&warned, &warning);
+
+    for advice in warned.split('`').filter(|part| part.starts_with("pi secret update")) {
+        team.pipeline.line(&advice["pi ".len()..], Exit::Success).await;
+    }
+    let fourth = payload(&[("a.test", "fourth")]);
+    assert!(!send(&team, "apply", &fourth, Exit::Success).await.contains(warning[0]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
