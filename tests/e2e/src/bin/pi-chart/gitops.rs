@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::argo::Argo;
 use crate::background::Background;
-use crate::site::Site;
+use crate::site::{DEPLOY, Site};
 use crate::stages::{self, UID, UNINSTALL};
 use crate::{backups, guide};
 
@@ -59,8 +59,12 @@ pub async fn adopt_a_helm_release(site: &mut Site<'_>) -> Result<()> {
     create_application(site).await?;
     // The objects already match the commit, so no sync runs, and the state has no phase.
     site.run("await_sync ' Synced Healthy'").await?;
+    start_a_sync(site).await?;
     site.follow("Switch from Helm to Argo CD", "delete secrets").await?;
     ensure!(site.pods(UID).await? == before, "the switch has restarted a node");
+
+    let from_old_clone = format!("sed -i /kubernetes.gitops/d cluster.toml && {DEPLOY}");
+    site.refused(&from_old_clone, "Argo CD has applied the chart").await?;
 
     replace_a_node(site).await
 }
