@@ -41,7 +41,7 @@ on "sed -i 's/^PermitRootLogin no/AllowUsers root/' /etc/ssh/sshd_config.d/check
 sed -i 's/User admin/User root/' "$work/ssh/config"
 forget_connections
 
-# Its script has the lines of the guides of 0.6.2.
+# Its script has the single steps of reference/machines.md.
 copied_lines() {
     pi-region generate cluster.toml --renew
     for h in $(ls hosts); do ssh root@$h pi-region install - <hosts/$h; done
@@ -55,4 +55,4 @@ succeeds deploy --renew
 stop_client
 no_request_failed
 no_write_is_lost
-ok "the loop of 0.6.2 still works, deploy works as root, and no request has failed"
+ok "the single steps work, deploy works as root, and no request has failed"

@@ -3,8 +3,8 @@
 
 /// Starts the error for an unexpected argument or an unrecognized subcommand. clap writes it.
 pub const USAGE_ERROR: &str = "error: un";
-/// Starts the line in which `generate` and `rotate` suggest the next command. The `pi` of 0.14.0
-/// hides that line.
+/// Starts the line in which `generate` and `rotate` suggest the next command.
+/// Rolling upgrade from 0.14.0: its `pi` hides that line.
 pub const NEXT: &str = "Next:";
 /// Starts the output of a `generate` that has written nothing.
 pub const NOTHING_CHANGED: &str = "Nothing changed";

@@ -66,9 +66,8 @@ fn create_registers_in_all_regions_and_writes_a_private_key_file() {
     assert!(raw.out.contains(field(&yaml, "secret-key")), "{}", raw.out);
 }
 
-/// Version 0.1.0 refuses a credential file with any other field.
 #[test]
-fn offline_and_resume_give_a_registered_file_with_only_the_fields_of_0_1_0() {
+fn offline_and_resume_give_a_registered_file_with_only_the_fields_of_a_credential() {
     let (home, fake) = operator(&[]);
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin"];
     home.pi(&[&create[..], &["--offline", "--output=a.yaml"]].concat()).prints("");

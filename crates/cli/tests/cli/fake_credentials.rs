@@ -157,7 +157,7 @@ impl Credentials for Fake {
     }
 }
 
-/// The region `older` does not know this service, like one of 0.3.0.
+/// The region `older` does not know this service.
 #[tonic::async_trait]
 impl Tenants for Fake {
     async fn list_tenants(&self, request: Request<ListTenantsRequest>) -> Reply<ListTenantsResponse> {

@@ -118,7 +118,7 @@ fn every_command_that_reads_a_credential_file_applies_the_rule() {
         assert!(!run("scoped").fails(Exit::Error, refusal).err.contains("canary"));
     }
 
-    // An import adds no field that would make the configuration unreadable for version 0.2.0.
+    // An import drops unknown fields.
     assert!(!home.read(".pi/config").contains("note"));
 }
 

@@ -34,7 +34,7 @@ fn start_of(header: &BackupHeader) -> String {
     String::from_utf8([b"pibackup", &length[..], &[0; 8], &header.encode_to_vec()].concat()).unwrap()
 }
 
-/// History is on until it is turned off. The region `older` reports no count, like one of 0.3.0.
+/// History is on until it is turned off. The region `older` reports no count.
 #[tonic::async_trait]
 impl Admin for Fake {
     type BackupStream = tokio_stream::Once<Result<BackupResponse, Status>>;

@@ -253,7 +253,7 @@ async fn a_watch_of_all_namespaces_resumes_only_for_the_same_scope() {
     }
 }
 
-/// A node of 0.6.2 decodes the same format, and compares the group with its own.
+/// Every node decodes the same format, and compares the group with its own.
 #[tokio::test]
 async fn a_resume_token_without_a_scope_is_accepted_and_one_with_a_scope_keeps_the_format() {
     let node = Harness::start().await;
@@ -297,7 +297,7 @@ async fn a_page_token_is_refused_if_the_earlier_pages_may_lack_a_namespace() {
         assert_eq!(refusal(next_token(holder, &token).await).violations[0].field, "page_token");
     }
 
-    // An unlimited caller's token is also what 0.6.2 gives to every caller.
+    // An unlimited caller's token has no scope, and serves every caller.
     next_token(&narrow, &next_token(&unlimited, "").await.unwrap()).await.unwrap();
 }
 

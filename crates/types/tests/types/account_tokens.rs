@@ -38,7 +38,7 @@ fn only_two_paths_of_docker_hub_hold_account_tokens() {
 
 #[test]
 fn account_tokens_are_stored_with_a_warning_and_without_metadata() {
-    // A helper of 0.6.0 stores the tokens before the login, so they are accepted alone too.
+    // The tokens are accepted with and without a login.
     for registries in [&[DEFAULT_SERVER][..], &[]] {
         let bytes = with_tokens(registries);
         let (payload, warnings) = Payload::with_warnings(bytes.clone()).unwrap();

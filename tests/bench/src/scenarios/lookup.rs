@@ -20,7 +20,7 @@ use super::{Subject, in_rounds, window};
 use crate::args::Run;
 use crate::target::REGION;
 
-/// The secrets of other registries. Version 0.2.0 searches at most 128 secrets.
+/// The secrets of other registries.
 const OTHERS: usize = 127;
 /// Credentials of each tenant. One client can exceed the rate limit of a single credential.
 const CREDENTIALS: usize = 8;

@@ -33,7 +33,8 @@ pub(in crate::cluster) struct Deployed {
 /// A node's StatefulSet.
 pub(in crate::cluster) struct StatefulSet {
     pub region: Option<String>,
-    /// The ids of the present and the retired CAs. Empty if an earlier chart has applied it.
+    /// The ids of the present and the retired CAs.
+    /// Stored data: a StatefulSet of the chart 0.14.0 or earlier has none.
     pub ca_ids: BTreeSet<String>,
     /// The node's configuration, in TOML.
     pub config: Option<String>,

@@ -21,7 +21,8 @@ const POD_STARTS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 pub(in crate::cluster) struct Values {
     /// Whether the value `hold` lists a node.
     pub(super) is_held: bool,
-    /// The ids of the present and the retired CAs. Empty under an earlier chart.
+    /// The ids of the present and the retired CAs.
+    /// Rolling upgrade from 0.14.0: its chart sets none.
     pub(super) ca_ids: BTreeSet<String>,
     storage: Option<String>,
     storage_class: String,

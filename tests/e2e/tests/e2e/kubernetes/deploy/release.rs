@@ -4,7 +4,7 @@ use pi_e2e::assert_has;
 
 use super::operator::Operator;
 
-/// What 0.13.0's guide has an operator run, without the hook.
+/// What `reference/helm.md` has an operator run, without the hook.
 const BY_HAND: &str = "pi-region generate cluster.toml --new && \
     helm upgrade --install own $CHART -n $NS --create-namespace --no-hooks -f us-central1/values.yaml -f values.yaml";
 const APPLY_SECRETS: &str = "kubectl apply --server-side -f us-central1/secrets.yaml";

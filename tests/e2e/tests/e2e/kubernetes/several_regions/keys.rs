@@ -45,7 +45,7 @@ async fn a_namespace_has_no_key_of_another_region() {
             assert_eq!((has(region, secret), has(other, secret)), (true, false), "{name}");
         }
 
-        // A Job of 0.7.1 must be able to read its cluster file.
+        // The Jobs' cluster file names only their own region.
         let values = cluster.values(region);
         let job_file = values["clusterFile"].as_str().unwrap();
         assert!(!job_file.contains(other) && !job_file.contains("domain"), "{job_file}");

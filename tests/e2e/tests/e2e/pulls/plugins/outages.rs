@@ -29,7 +29,7 @@ async fn work_without_pi(machine: &Machine, public: &str, daemon: &str) -> Strin
     pulled.err
 }
 
-/// The setup of 0.2.0, which asks Pi about every registry.
+/// A setup that asks Pi about every registry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn public_pulls_login_and_logout_work_without_pi() {
