@@ -41,6 +41,9 @@ pub enum NotText {
          part as UTF-8"
     )]
     Mixed,
+    /// `cat` or `echo` has appended ASCII to a text in UTF-16.
+    #[error("begins in UTF-16, but ends with a line break in ASCII: save each part as UTF-8")]
+    Appended,
     /// The text contains NUL, as UTF-32 and UTF-16 without a mark do.
     #[error("line {line} {NUL_CAUSE}")]
     Nul {
@@ -66,6 +69,10 @@ pub fn read(bytes: &[u8]) -> Result<Text, NotText> {
     let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, true);
     check_controls(&text, |c| c == '\0')?;
 
+    // Any two bytes of ASCII are valid UTF-16 too, so the decoder would not refuse them.
+    if is_utf16(bytes) && bytes.ends_with(b"\n") && !text.ends_with('\n') {
+        return Err(NotText::Appended);
+    }
     if result == DecoderResult::InputEmpty {
         return Ok(text);
     }

@@ -50,6 +50,10 @@ fn input_files_may_use_windows_encodings() {
         });
         outputs.sort();
         assert_eq!(outputs[0], outputs[3], "{args:?}");
+
+        let [.., utf16, _] = encodings(text.trim_end());
+        std::fs::write(home.path("f"), [&utf16[..], b"\r\n"].concat()).unwrap();
+        home.pi(args).fails(Exit::Error, "begins in UTF-16, but ends with a line break in ASCII");
     }
     std::fs::write(home.path("f"), b"apiVersion: v1\nkind: Caf\xe9\n").unwrap();
     home.pi(&of_manifest)

@@ -47,6 +47,21 @@ fn other_encodings_are_refused_with_their_cause() {
 }
 
 #[test]
+fn lines_of_ascii_after_utf16_are_refused_instead_of_misread() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        for (first, appended) in
+            [("pw", "\r\n"), ("pw", "\n"), ("a: b # end", "\n---\nc: d\n"), ("a: b\r\n", "---\nc: de\n")]
+        {
+            let joined = [&utf16(&format!("\u{feff}{first}"), unit), appended.as_bytes()].concat();
+            assert_eq!(text::read(&joined).err(), Some(NotText::Appended), "{joined:x?}");
+        }
+
+        // The first of these characters contains the byte of a line feed.
+        assert_eq!(text::read(&utf16("\u{feff}上海", unit)).as_deref().map(String::as_str), Ok("上海"));
+    }
+}
+
+#[test]
 fn passwords_are_trimmed_and_control_characters_refused() {
     let password = |bytes: &[u8]| text::password(bytes).map(|it| it.to_string()).map_err(|it| it.to_string());
     for bytes in [&b"pw"[..], b"pw\n", b"pw\r\n", b"\xef\xbb\xbfpw\r\n", b"\xff\xfep\0w\0\r\0\n\0"] {
