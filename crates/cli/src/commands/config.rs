@@ -418,11 +418,10 @@ fn set_cluster(config: &mut Config, name: &str, cx: &Context) -> Result<String> 
     let absolute = |file: &Path| file.canonicalize().map_err(unreadable(file.display()));
     let certificate_authority = cx.global.certificate_authority.as_deref().map(absolute).transpose()?;
     if let Some(file) = &certificate_authority {
-        match TrustedCas::read(file) {
-            Ok(cas) => cas.material().skipped().into_iter().for_each(|warning| cx.warn(&warning)),
-            Err(error) => cx.warn(&pi_runtime::causes::text(&error)),
-        }
+        let cas = TrustedCas::read(file).map_err(|error| Failure::local(pi_runtime::causes::text(&error)))?;
+        cas.material().skipped().into_iter().for_each(|warning| cx.warn(&warning));
     }
+
     if is_new {
         config.name_only_cluster();
     }

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use pi_test_support::Exit;
+use pi_test_support::certificates::Authority;
 
 use crate::home::Home;
 
@@ -43,7 +44,7 @@ fn the_configuration_is_kept_private_and_shown_without_keys() {
     home.pi(&["config", "set-credentials", "claims", "--insecure-tenant=shown"])
         .prints("User \"claims\" set.\n");
     home.pi(&["config", "set-cluster", "dev", "-s", "127.0.0.1:7400"]).prints("Cluster \"dev\" set.\n");
-    home.file("ca.crt", "a certificate", 0o644);
+    std::fs::copy(Authority::of("own").ca.certificate_path(), home.path("ca.crt")).unwrap();
     home.pi(&["config", "set-cluster", "dev", "--certificate-authority=ca.crt", "--cluster-name=own"])
         .prints("Cluster \"dev\" set.\n");
     home.pi(&["config", "set-context", "tenant", "--cluster=dev", "--user=acme"])
@@ -96,6 +97,20 @@ fn the_configuration_is_kept_private_and_shown_without_keys() {
     deleted.reports("this removed your active context");
     home.pi(&["config", "delete-context", "tenant"])
         .fails(Exit::Error, "error: cannot delete context tenant, not in ");
+}
+
+#[test]
+fn a_file_without_a_certificate_does_not_replace_the_configured_ca() {
+    let home = Home::new();
+    let trust =
+        |file| home.pi(&["config", "set-cluster", "dev", "-s", "a:1", "--certificate-authority", file]);
+    std::fs::copy(Authority::of("own").ca.certificate_path(), home.path("ca.crt")).unwrap();
+    trust("ca.crt").prints("Cluster \"dev\" set.\n");
+    let before = home.pi(&["config", "view"]).out;
+
+    home.file("other.crt", "no certificate", 0o644);
+    trust("other.crt").fails(Exit::Error, "other.crt: contains no valid PEM block of type CERTIFICATE");
+    home.pi(&["config", "view"]).prints(&before);
 }
 
 #[test]
