@@ -28,10 +28,9 @@ pub async fn upgrade(site: &mut Site<'_>) -> Result<()> {
     let cron_jobs = site.output("kubectl get cronjobs -n pi -o name").await?;
     ensure!(cron_jobs.is_empty(), "the upgrade has created {cron_jobs}");
 
-    // The values name no upload command, and the old chart has no default for it.
+    // These values stay in values.yaml, so the backups are on during the upgrade.
     backups::prepare(site).await?;
-    let backup = std::mem::replace(&mut site.values["backup"], json!({"enabled": false}));
-    site.write("backup.yaml", &json!({"backup": backup}).to_string())?;
+    site.write("backup.yaml", &json!({"backup": site.values["backup"]}).to_string())?;
     site.run(&format!("{REUSE_VALUES} {chart:?} -f backup.yaml")).await?;
     let name = backups::run_now(site).await?;
     backups::fetch(site, &name).await?;
