@@ -24,7 +24,7 @@ const CREATE_CLONE: &str = "git init --quiet --initial-branch=main
 git config user.name operator; git config user.email operator@example.com; git config push.default current
 printf '%s\\n' '/.*' '!.gitignore' /image.tar /backup-read.env /env >.git/info/exclude";
 
-/// `await_sync STATE` waits until the application has that state at the latest commit.
+/// `await_sync PATTERN` waits until the application has such a state at the latest commit.
 pub const FUNCTIONS: &str = r#"
 sync_state() {
     kubectl -n argocd get application pi -o \
@@ -32,8 +32,8 @@ sync_state() {
 }
 await_sync() {
     local end=$((SECONDS + 600))
-    until [[ $(sync_state) == "$(git rev-parse HEAD) $1"* ]]; do
-        ((SECONDS < end)) || { kubectl -n argocd get application pi -o jsonpath='{.status}'; return 1; }
+    until [[ $(sync_state) == "$(git rev-parse HEAD) "$1* ]]; do
+        ((SECONDS < end)) || { kubectl -n argocd get application pi -o yaml; return 1; }
         sleep 2
     done
 }
@@ -57,8 +57,8 @@ pub async fn adopt_a_helm_release(site: &mut Site<'_>) -> Result<()> {
     start_argo(site).await?;
     site.follow("Switch from Helm to Argo CD", "git push").await?;
     create_application(site).await?;
-    // The objects already match the commit, so no sync runs, and the state has no phase.
-    site.run("await_sync ' Synced Healthy'").await?;
+    // Argo CD renders the Job of revision 1. If Helm is still at that one, no sync runs by itself.
+    site.run("await_sync '?(Succeeded) Synced Healthy'").await?;
     start_a_sync(site).await?;
     site.follow("Switch from Helm to Argo CD", "delete secrets").await?;
     ensure!(site.pods(UID).await? == before, "the switch has restarted a node");
