@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests mount disks, and start containers and kubelets.
       options: --privileged --init --cgroupns host --volume /var/lib/docker
     steps:

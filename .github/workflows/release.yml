@@ -37,7 +37,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     # The packages need a glibc that is at least as new as this one: 2.36, of Debian 12.
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v6
         with:
@@ -56,7 +56,7 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v6
         with:

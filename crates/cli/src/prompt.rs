@@ -84,8 +84,8 @@ impl Terminal {
 
     /// Prints the question, and reads the answer's first line. Fails at Ctrl-C.
     fn read_line(&self, question: &str) -> io::Result<Zeroizing<String>> {
-        let input = UntilCtrlC(self.file.try_clone()?);
-        let config = rpassword::ConfigBuilder::new().input_reader(input).build();
+        let mut input = UntilCtrlC(self.file.try_clone()?);
+        let config = rpassword::ConfigBuilder::new().input_reader(&mut input).build();
         let line = rpassword::prompt_password_with_config(escaped(question), config).map(Zeroizing::new);
 
         writeln!(&self.file)?;

@@ -202,6 +202,7 @@ impl Attempts {
     }
 }
 
+#[expect(clippy::result_large_err, reason = "moving 144 bytes costs nothing beside a network call")]
 impl Client {
     /// Sends a request to one gateway. `send` must add the token each time that it is called.
     pub(crate) async fn attempt<T, Fut>(

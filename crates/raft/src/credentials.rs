@@ -71,7 +71,7 @@ impl Credentials {
 
     fn end_change(&self) {
         // Advance to the next even number. The counter may be even already, at startup.
-        _ = self.changes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |changes| Some((changes | 1) + 1));
+        _ = self.changes.try_update(Ordering::AcqRel, Ordering::Acquire, |changes| Some((changes | 1) + 1));
     }
 
     /// Replaces all records by those in `state`.

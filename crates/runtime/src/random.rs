@@ -24,7 +24,7 @@ pub fn generator() -> SmallRng {
 mod tests {
     use std::collections::BTreeSet;
 
-    use rand::Rng as _;
+    use rand::RngExt as _;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The source of randomness for keys and nonces. A trait, so that simulations can replace it.
 
-use rand::TryRngCore as _;
-use rand::rngs::OsRng;
+use rand::TryRng as _;
+use rand::rngs::SysRng;
 
 /// A cryptographically secure random number generator.
 ///
@@ -25,6 +25,6 @@ pub struct SystemRandom;
 
 impl Random for SystemRandom {
     fn fill(&self, bytes: &mut [u8]) -> Result<(), NoRandomness> {
-        OsRng.try_fill_bytes(bytes).map_err(|_| NoRandomness)
+        SysRng.try_fill_bytes(bytes).map_err(|_| NoRandomness)
     }
 }

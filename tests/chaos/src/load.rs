@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use pi_client::{Client, new_request_id};
 use pi_types::RequestId;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use crate::client::{ask, changes_since, start_token};

@@ -33,7 +33,7 @@ use pi_dev::{Process, Role};
 use pi_e2e::{Exit, Pi, TestCluster};
 use pi_test_support::disk::Disk;
 use pi_test_support::kernel::{Kernels, SyscallFaults};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

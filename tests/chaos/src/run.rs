@@ -15,7 +15,7 @@ use pi_test_support::disk::Disk;
 use pi_types::RegionName;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::check::{Rule, Violation, check};
 use crate::history::Fault;

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use pi_client::{CallOptions, Client, Error, new_request_id, reason, secrets as wire};
 use pi_types::limits::{SECRETS_QUOTA_DEFAULT, VERSIONS_PER_NAME_MAX};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::{Name, OpId};
 use crate::secrets::{payload, payload_of, place};

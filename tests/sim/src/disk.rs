@@ -11,7 +11,7 @@ use pi_raft::types::{GroupId, JoinedGroup, LogId, SnapshotMeta, StoreId, StoredM
 use pi_state::{Ops, Read};
 use pi_storage::PurgeLimit;
 use pi_storage::memory::MemoryStore;
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 use crate::blocking::SyncTime;
 use crate::coverage::Situation;

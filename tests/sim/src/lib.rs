@@ -2,3 +2,6 @@
 //! would compile it a second time.
 
 pub mod quorum;
+
+// Named only for its features: see Cargo.toml.
+use goldenscript as _;

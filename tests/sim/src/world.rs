@@ -28,7 +28,7 @@ use pi_chaos::report::write_evidence;
 use pi_node::config::Raft;
 use pi_raft::StoreId;
 use pi_types::RegionName;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;

@@ -23,6 +23,9 @@ pub mod store;
 pub mod tmpfs;
 mod wait;
 
+// Named only for their features: see Cargo.toml.
+use {byteorder as _, num_traits as _, rand_of_turmoil as _};
+
 pub use command::{CommandOutput, Exit, is_waiting_note, run};
 pub use pauses::ignore_pauses;
 pub use pi_test_report::skip;

@@ -24,7 +24,7 @@ const CARGO_DENY: &str = "0.19";
 const ACTIONLINT: &str = "1.7";
 const SHELLCHECK: &str = "0.11";
 /// It must support the JSON format of this toolchain's rustdoc.
-const SEMVER_CHECKS: &str = "0.51.0";
+const SEMVER_CHECKS: &str = "0.52.0";
 const CARGO_FUZZ: &str = "0.13.2";
 
 /// Installs what the end-to-end tests need from conda-forge: [`kubernetes`], [`object_store`] and

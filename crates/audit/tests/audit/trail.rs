@@ -315,7 +315,7 @@ fn child_that_is_killed() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let audit = start(options(Path::new(&dir)));
-        for at in 0.. {
+        for at in 0..usize::MAX {
             let waiting = (0..16).map(|client| audit.record_flushed(body(at * 16 + client)));
             for (client, flushed) in waiting.enumerate() {
                 flushed.await.unwrap();

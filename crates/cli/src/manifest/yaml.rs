@@ -74,8 +74,8 @@ pub(super) fn read(text: &str, budget: &mut Budget) -> Result<Parsed, Problem> {
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
-            (Event::StreamEnd, _) => return Ok(Parsed { documents, warnings: reader.warnings }),
-            (Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd, _) => {}
+            (Event::StreamEnd { .. }, _) => return Ok(Parsed { documents, warnings: reader.warnings }),
+            (Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. }, _) => {}
             (event, span) => documents.push(reader.node(event, span)?),
         }
     }
@@ -159,8 +159,8 @@ impl<'t> Reader<'t> {
     }
 
     fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, Problem> {
-        if let Event::Alias(anchor) = event {
-            return self.alias(anchor, span);
+        if let Event::Alias { anchor_id, .. } = event {
+            return self.alias(anchor_id, span);
         }
 
         // Measure the node while reading it, because each alias of it costs as much again.
@@ -197,21 +197,21 @@ impl<'t> Reader<'t> {
     fn content(&mut self, event: Event<'t>, span: Span) -> Result<(Node, usize), Problem> {
         self.built_bytes += NODE_BYTES;
         Ok(match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                self.built_bytes += text.len();
-                (scalar_node(text, style, tag.as_deref()).map_err(|what| problem_at(span, what))?, anchor)
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                self.built_bytes += value.len();
+                (scalar_node(value, style, tag.as_deref()).map_err(|what| problem_at(span, what))?, anchor_id)
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id, .. } => {
                 let mut items = Vec::new();
                 loop {
                     match self.next()? {
-                        (Event::SequenceEnd, _) => break,
+                        (Event::SequenceEnd { .. }, _) => break,
                         (event, span) => items.push(self.node(event, span)?),
                     }
                 }
-                (Node::Seq(items), anchor)
+                (Node::Seq(items), anchor_id)
             }
-            Event::MappingStart(_, anchor, _) => (self.mapping()?, anchor),
+            Event::MappingStart { anchor_id, .. } => (self.mapping()?, anchor_id),
             _ => return Err(problem_at(span, "not valid YAML")),
         })
     }
@@ -231,17 +231,17 @@ impl<'t> Reader<'t> {
         loop {
             let (event, span) = self.next()?;
             let key = match event {
-                Event::MappingEnd => break,
+                Event::MappingEnd { .. } => break,
                 _ if entries.list.len() >= KEYS_MAX => {
                     return Err(problem_at(span, "an object must not have more than 50,000 keys"));
                 }
-                Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => {
+                Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<" => {
                     self.merge_next(&mut entries, span)?;
                     continue;
                 }
-                Event::Scalar(text, ScalarStyle::Plain, 0, None) => {
-                    scalar::key(&text).map_err(|what| problem_at(span, what))?
-                }
+                Event::Scalar {
+                    value, style: ScalarStyle::Plain { .. }, anchor_id: 0, tag: None, ..
+                } => scalar::key(&value).map_err(|what| problem_at(span, what))?,
                 event => match self.node(event, span)? {
                     Node::String(text) => text.to_string(),
                     Node::Bool(value) => value.to_string(),
@@ -327,7 +327,7 @@ fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Res
     let string = |text: Cow<'_, str>| Node::String(Zeroizing::new(text.into_owned()));
     let core = tag.and_then(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:"));
     match (tag, core.as_deref()) {
-        (None, _) if style == ScalarStyle::Plain => scalar::value(&text),
+        (None, _) if matches!(style, ScalarStyle::Plain { .. }) => scalar::value(&text),
         (_, Some("binary")) => {
             let compact = Zeroizing::new(text.split_ascii_whitespace().collect::<String>());
             let bytes = base64::engine::general_purpose::STANDARD.decode(compact.as_bytes());

@@ -6,7 +6,7 @@ use anyhow::Result;
 use aws_lc_rs::digest::SHA256;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rand::RngCore as _;
+use rand::Rng as _;
 use serde_json::{Value, json};
 
 pub(super) const INDEX: &str = "application/vnd.oci.image.index.v1+json";

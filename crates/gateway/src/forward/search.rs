@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pi_runtime::backoff::{Backoff, Delays};
-use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, timeout_at};
 
@@ -57,7 +56,7 @@ impl<'a> Search<'a> {
                 return Some(node);
             }
 
-            let delays = self.delays.get_or_insert_with(|| Backoff::default().iter(SmallRng::from_os_rng()));
+            let delays = self.delays.get_or_insert_with(|| Backoff::default().iter(rand::make_rng()));
             let retry_at = Instant::now() + delays.next_delay();
             if retry_at >= self.ends_at() {
                 break;

@@ -9,7 +9,7 @@ use pi_audit::{NameKey, Names, Options};
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::files;
 use pi_types::text::paste_hint;
-use rand::TryRngCore as _;
+use rand::TryRng as _;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -161,7 +161,7 @@ impl Config {
 /// Writes a random key for hashing names to a new file with mode 0600.
 pub fn make_key(path: &Path) -> anyhow::Result<()> {
     let mut key = Zeroizing::new([0; NameKey::BYTES]);
-    rand::rngs::OsRng
+    rand::rngs::SysRng
         .try_fill_bytes(&mut *key)
         .context("cannot get random bytes from the operating system")?;
     let mut text = Zeroizing::new(String::with_capacity(2 * NameKey::BYTES + 1));

@@ -140,7 +140,7 @@ async fn a_watch_of_a_busy_tenant_ends_on_a_leader_that_was_deposed() {
     let written = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&written);
     let writing = tokio::spawn(async move {
-        for number in 0u64.. {
+        for number in 0..u64::MAX {
             let mut client = clients[number as usize % clients.len()].clone();
             let update = labels_request("busy", &[("n", &number.to_string())]);
             if client.update(tenant("acme", update)).await.is_ok() {

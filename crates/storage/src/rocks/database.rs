@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{RecursiveRwLock, RecursiveRwLockReadGuard};
 use pi_state::{Fatal, Read, Visit};
 use rocksdb::{BoundColumnFamily, DBRawIteratorWithThreadMode, ReadOptions, WriteBatch};
 use uuid::Uuid;
@@ -60,7 +60,7 @@ pub(super) struct Database {
     pub(super) layout: Layout,
     /// The number of the current state. Write-locked during a switch, so that no view combines the
     /// old column family with the new meta values.
-    state: RwLock<u64>,
+    state: RecursiveRwLock<u64>,
     /// Set after a failed write. All later writes are refused.
     poisoned: AtomicBool,
     /// The highest RocksDB sequence number that is known to be durable.
@@ -71,7 +71,7 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn new(db: Db, setup: Setup, layout: &Layout, lock: Option<File>) -> Self {
-        let state = RwLock::new(FIRST_STATE);
+        let state = RecursiveRwLock::new(FIRST_STATE);
         let poisoned = AtomicBool::new(false);
         // RocksDB flushes the replayed data when it opens, so everything is durable.
         let synced = AtomicU64::new(db.latest_sequence_number());
@@ -110,8 +110,8 @@ impl Database {
     }
 
     /// The number of the current state. No other state becomes current while the guard lives.
-    pub(super) fn state_number(&self) -> RwLockReadGuard<'_, u64> {
-        self.state.read_recursive()
+    pub(super) fn state_number(&self) -> RecursiveRwLockReadGuard<'_, u64> {
+        self.state.read()
     }
 
     /// Durably writes the batch that makes state `number` current. The lock keeps readers from

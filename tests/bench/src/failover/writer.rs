@@ -65,7 +65,7 @@ impl Writer {
     pub(super) fn of_pi(client: Client) -> Result<Self> {
         Self::start(async move |writes| {
             create(&client).await?;
-            for number in 1.. {
+            for number in 1..u64::MAX {
                 record(writes, update(&client, number).await).await;
             }
             Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use pi_dev::Role;
 use pi_test_support::kernel::SyscallFaults;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Target;
 

@@ -8,7 +8,7 @@ use pi_dev::Role;
 use pi_e2e::payload;
 use pi_test_support::kernel::{Files, HANGS, SyscallFaults};
 use pi_test_support::proxy::State;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Target;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use pi_dev::{Process, Role};
 use pi_test_support::kernel::SyscallFaults;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rustix::process::Signal;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use pi_e2e::eventually;
 use pi_test_support::proxy::State;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::Target;

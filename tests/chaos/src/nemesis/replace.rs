@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use pi_dev::Role;
 use pi_e2e::{Exit, Pi};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Target, kill, power};
 

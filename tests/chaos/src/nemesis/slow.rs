@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use pi_test_support::proxy::State;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Target;
 

@@ -6,7 +6,7 @@ use anyhow::Result;
 use pi_dev::Role;
 use pi_e2e::eventually;
 use pi_test_support::kernel::SyscallFaults;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Target;
 

@@ -11,7 +11,7 @@ use pi_client::{CallOptions, Client, secrets};
 use pi_dev::{Cluster, Role};
 use pi_e2e::command::program;
 use pi_e2e::{Exit, Pi, TestCluster, US, eventually, one_region, payload, pi_region};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Target, replace};
 

@@ -8,7 +8,7 @@ use pi_chaos::history::{
     Call, CallResult, Change, Expect, Feed, Kind, Name, OpId, Place, Refusal, Request, Response, SeenSecret,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub const PLACE: Place = Place { region: 0, tenant: 1 };
 

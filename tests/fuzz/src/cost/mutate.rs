@@ -1,6 +1,6 @@
 //! Mutates the text of a template, for the search in [`super`].
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng as _};
+use rand::{RngExt, SeedableRng as _};
 
 use super::{Fault, FaultKind, KubeletFault, Pick, RebootstrapKind};
 use crate::blocking::HANGS;

@@ -13,7 +13,7 @@ use pi_chaos::check::{Rule, Violation};
 use pi_chaos::load::{Load, Shape};
 use pi_chaos::record::Recorder;
 use pi_client::Client;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::{GATEWAY, Plan, Site, World, cancel, region_names, remembered};

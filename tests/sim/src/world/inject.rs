@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use pi_chaos::check::{Rule, Violation};
 use pi_raft::StoreId;
 use pi_storage::memory::MemoryStore;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::effects::{Effect, OnLink, OnNode};
 use super::{GATEWAY, State, World, kubelet_host};

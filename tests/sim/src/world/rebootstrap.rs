@@ -8,7 +8,7 @@ use pi_chaos::check::{Rule, Violation};
 use pi_raft::store::Store as _;
 use pi_raft::{GroupId, Member, StoreId, rebootstrap};
 use pi_storage::memory::MemoryStore;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{State, World};
 use crate::faults::RebootstrapKind;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use pi_registry::{Refused, RequestError, Retry};
 use pi_runtime::backoff::{Backoff, Delays};
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
 /// Maximum number of consecutive attempts without progress.
@@ -25,7 +24,7 @@ pub(crate) struct Retries {
 impl Retries {
     pub(crate) fn new() -> Self {
         let backoff = Backoff::new(PAUSE, PAUSE_MAX, 2.0, 0.5).unwrap_or_default();
-        Self { failed: 0, delays: backoff.iter(SmallRng::from_os_rng()) }
+        Self { failed: 0, delays: backoff.iter(rand::make_rng()) }
     }
 
     /// Waits until the request may be repeated, or returns the failure if it must not be.

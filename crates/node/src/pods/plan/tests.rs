@@ -4,7 +4,7 @@ use pi_types::Labels;
 use pi_types::pod::{Condition, ConditionStatus, Status};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::Liveness::{Live, Lost, Unknown};
 use super::*;

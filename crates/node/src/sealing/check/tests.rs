@@ -8,7 +8,7 @@ use pi_seal::kms::monitor::Monitor;
 use pi_seal::kms::{Status, Wrapped};
 use pi_seal::{Keyring, Seed};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep};
 
 use super::*;

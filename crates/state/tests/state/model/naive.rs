@@ -95,7 +95,7 @@ impl Model {
         self.index = index;
         self.author = command.principal.to_string();
         self.creator = match command.caller {
-            Caller::Credential(id) => Some(id).filter(|_| self.log_format >= CREDENTIAL_CREATORS),
+            Caller::Credential(id) => (self.log_format >= CREDENTIAL_CREATORS).then_some(id),
             Caller::Insecure | Caller::Node => None,
         };
         self.changes_only_dates = match &command.kind {

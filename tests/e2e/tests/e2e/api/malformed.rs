@@ -9,7 +9,7 @@ use pi_e2e::request::store;
 use pi_e2e::{EU, Shared, US, payload, shared, tenant};
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tonic::Code;
 
 /// Every method of every public service, from the protos themselves.

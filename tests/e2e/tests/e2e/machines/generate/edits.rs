@@ -9,7 +9,7 @@ use pi_e2e::status::status;
 use pi_e2e::{CommandOutput, Exit, Generated, Pi, eventually};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::{assert_refused, assert_succeeds, await_readable, create, generated, install};

@@ -13,7 +13,7 @@ use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines, When};
 use pi_e2e::{CommandOutput, Exit, Pi, assert_has};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{CONFIRMED, PATIENTLY, back_up, create, formed, run, secrets, write_with_gateways};
 
