@@ -42,8 +42,7 @@ impl Outcome {
         let passed_or_skipped = passed_by_harness(&stdout).unwrap_or(0);
         let mut failures = Vec::new();
         if !output.status.success() {
-            let failed =
-                stdout.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+            let failed = stdout.lines().filter_map(|line| line.strip_circumfix("test ", " ... FAILED"));
             failures.extend(failed.map(str::to_owned));
             if failures.is_empty() {
                 failures.push(format!("the program ended with {}", output.status));

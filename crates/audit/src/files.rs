@@ -62,7 +62,7 @@ pub fn segments(dir: &Path) -> io::Result<Vec<Segment>> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
-        let digits = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX));
+        let digits = name.to_str().and_then(|name| name.strip_circumfix(PREFIX, SUFFIX));
         let Some(first) = digits.and_then(|digits| digits.parse().ok()) else { continue };
         let metadata = match entry.metadata() {
             // Retention has just deleted the file.

@@ -328,7 +328,7 @@ fn subject_alt_name(name: &str) -> Result<SanType, Error> {
     if let Ok(address) = name.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(address));
     }
-    match ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)) {
+    match ServerName::try_from(name.trim_prefix("*.")) {
         Ok(ServerName::DnsName(_)) => Ok(SanType::DnsName(name.try_into().map_err(|_| invalid())?)),
         Ok(_) | Err(_) => Err(invalid()),
     }
@@ -337,7 +337,7 @@ fn subject_alt_name(name: &str) -> Result<SanType, Error> {
 fn cluster_of(certificate: &CertificateDer<'_>) -> Option<ClusterName> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let mut uris = parsed.valid_uri_names();
-    uris.find_map(|uri| uri.strip_prefix("pi://")?.strip_suffix("/ca")?.parse().ok())
+    uris.find_map(|uri| uri.strip_circumfix("pi://", "/ca")?.parse().ok())
 }
 
 /// Checks that peers will accept `leaf`. Detects a `ca.key` that belongs to another CA.

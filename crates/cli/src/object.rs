@@ -167,7 +167,7 @@ impl Fields {
         for value in std::iter::once(first).chain(values) {
             for (number, line) in value.trim_end().split('\n').enumerate() {
                 let width = if number == 0 { self.width } else { self.width + 2 };
-                let line = escaped_lines(line.strip_suffix('\r').unwrap_or(line));
+                let line = escaped_lines(line.trim_suffix('\r'));
                 self.text += format!("{name:<width$}{line}").trim_end();
                 self.text.push('\n');
                 name.clear();

@@ -39,7 +39,7 @@ impl FromStr for Host {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let in_brackets = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let in_brackets = text.strip_circumfix('[', ']');
         let expected = match in_brackets.unwrap_or(text).parse::<IpAddr>() {
             Ok(ip) if ip.is_unspecified() => "an address that other machines can connect to",
             Ok(ip) => return Ok(Self(ip.to_string())),

@@ -37,7 +37,7 @@ impl Demo<'_> {
         pi.env("PI_SECRET_KEY", self.keys.secret_key.to_text().as_str());
         let Output { status, stderr, stdout } = pi.args(args).args(["--region", self.region]).output()?;
         let line = self.line(args);
-        let text = String::from_utf8_lossy(&[stderr, stdout].concat()).into_owned();
+        let text = String::from_utf8_lossy_owned([stderr, stdout].concat());
         ensure!(
             status.code() == Some(code),
             "expected exit code {code} from `{line}`, but got {status}. Output:\n{text}"

@@ -51,7 +51,7 @@ impl Metrics {
     }
 
     pub(crate) fn begin(&self, path: &str) -> Running {
-        self.requests.begin(path.strip_prefix('/').unwrap_or(path))
+        self.requests.begin(path.trim_prefix('/'))
     }
 
     /// Counts a finished request. `refused` is its error status, if it failed.

@@ -229,7 +229,7 @@ fn unreadable<T: Settings>(error: &serde_path_to_error::Error<toml::de::Error>) 
 
     let reason = error.inner().message();
     // serde reports a missing key only as text, and with the path of its section.
-    let missing = reason.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`'));
+    let missing = reason.strip_circumfix("missing field `", '`');
     path.extend(missing.map(|key| Segment::Map { key: key.to_owned() }));
     let reason = match (missing, example::<T>(&path)) {
         (Some(name), Some(value)) => format!("missing; for example: {name} = {value}"),

@@ -11,7 +11,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 
 /// The directory that contains `path`. For a bare file name, that is `.`.
 pub fn parent_dir(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|parent| !parent.is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Makes the name of a file durable after it was created or renamed.

@@ -23,7 +23,7 @@ pub fn without_port(address: &str) -> &str {
 
 /// Removes the brackets that an IPv6 address has in a URL.
 pub fn without_brackets(host: &str) -> &str {
-    host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)
+    host.strip_circumfix('[', ']').unwrap_or(host)
 }
 
 fn ip(host: &str) -> Option<IpAddr> {

@@ -66,7 +66,7 @@ impl Rule {
     fn matches(&self, namespace: &str) -> bool {
         let Some((start, rest)) = self.to.split_once('*') else { return self.to == namespace };
         let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-        let Some(between) = namespace.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else {
+        let Some(between) = namespace.strip_circumfix(start, end) else {
             return false;
         };
         middle.split('*').try_fold(between, |rest, part| Some(rest.split_once(part)?.1)).is_some()

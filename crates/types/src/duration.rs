@@ -37,7 +37,7 @@ pub enum NotADuration {
 
 /// Parses a sequence of decimal numbers, each with a unit. Only `0` needs no unit.
 pub fn parse(text: &str) -> Result<Duration, NotADuration> {
-    let mut rest = match text.strip_prefix('+').unwrap_or(text) {
+    let mut rest = match text.trim_prefix('+') {
         "" => return Err(NotADuration::Malformed),
         "0" => return Ok(Duration::ZERO),
         negative if negative.starts_with('-') => return Err(NotADuration::Negative),

@@ -109,8 +109,7 @@ pub fn ascii_format(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, NotText> {
 /// are allowed, because JSON keys serve as passwords. Other control characters are refused.
 pub fn password(bytes: &[u8]) -> Result<Text, NotText> {
     let text = read(bytes)?;
-    let password = text.strip_suffix('\n').unwrap_or(&text);
-    let password = password.strip_suffix('\r').unwrap_or(password);
+    let password = text.trim_suffix('\n').trim_suffix('\r');
     check_password(password)?;
     Ok(Zeroizing::new(password.to_owned()))
 }
@@ -131,7 +130,7 @@ pub fn paste_hint(text: impl AsRef<[u8]>) -> String {
         if line.contains(&0) {
             return Some(format!(". Line {number} {NUL_CAUSE}"));
         }
-        let line = str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line)).ok()?;
+        let line = str::from_utf8(line.trim_suffix(b"\r")).ok()?;
         let content = line.split('#').next().unwrap_or_default();
         let cause = if line.contains('\r') {
             "has a carriage return without a line feed: save the file with Unix line ends (LF)"

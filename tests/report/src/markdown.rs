@@ -27,7 +27,7 @@ impl Block<'_> {
     #[must_use]
     pub fn unindented(&self) -> String {
         let (lines, indentation) = self.text.rsplit_once('\n').unwrap_or_default();
-        lines.lines().flat_map(|line| [line.strip_prefix(indentation).unwrap_or(line), "\n"]).collect()
+        lines.lines().flat_map(|line| [line.trim_prefix(indentation), "\n"]).collect()
     }
 }
 

@@ -61,7 +61,7 @@ impl Request {
 
     /// The start of the requested range, or 0.
     pub fn range_start(&self) -> usize {
-        let range = self.header("range").strip_prefix("bytes=").and_then(|it| it.strip_suffix('-'));
+        let range = self.header("range").strip_circumfix("bytes=", '-');
         range.map_or(0, |start| start.parse().unwrap())
     }
 }

@@ -243,5 +243,5 @@ fn allowed_edges() -> BTreeMap<String, BTreeSet<String>> {
 
 /// The content of a cell that is one code span.
 fn code(cell: &str) -> Option<&str> {
-    cell.strip_prefix('`')?.strip_suffix('`')
+    cell.strip_circumfix('`', '`')
 }

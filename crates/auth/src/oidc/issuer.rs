@@ -61,7 +61,7 @@ impl Trust {
             let reason =
                 || format!("requires an OIDC issuer of kind \"kubernetes\", but {name} is of another kind");
             let is_cluster = self.kind == Kind::Kubernetes;
-            return is_cluster.then_some(()).ok_or_else(|| Invalid::new("namespace_from_token", reason()));
+            return is_cluster.ok_or_else(|| Invalid::new("namespace_from_token", reason()));
         }
 
         let is_bound = |claim| {

@@ -20,5 +20,5 @@ pub(super) fn script(shell: Shell) -> Result<String> {
         Shell::Zsh => include_str!("completion/home.zsh"),
         _ => "",
     };
-    Ok(String::from_utf8_lossy(&script).into_owned() + wrapper)
+    Ok(String::from_utf8_lossy_owned(script) + wrapper)
 }

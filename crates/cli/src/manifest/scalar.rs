@@ -59,7 +59,7 @@ fn read(text: &str) -> Result<Scalar, &'static str> {
             Scalar::Bool(false)
         }
         _ => {
-            let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+            let unsigned = text.trim_prefix(['+', '-']);
             if matches!(unsigned, ".inf" | ".Inf" | ".INF") || matches!(text, ".nan" | ".NaN" | ".NAN") {
                 return Err("infinity and NaN are not supported. Quote the value if it is a string");
             }
@@ -100,7 +100,7 @@ fn has_digits_around_underscores(text: &str) -> bool {
 fn integer(text: &str) -> Option<i128> {
     let (is_negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+        None => (false, text.trim_prefix('+')),
     };
 
     let lower = digits.to_ascii_lowercase();

@@ -131,7 +131,7 @@ fn is_auth_of(username: &str, password: &str) -> bool {
 
 /// Whether the whole text is a reference such as `$NAME`, `%NAME%`, `${name}` or `{{ name }}`.
 fn is_variable(text: &str) -> bool {
-    let inside = |(open, close): (&str, &str)| text.strip_prefix(open)?.strip_suffix(close);
+    let inside = |(open, close): (&str, &str)| text.strip_circumfix(open, close);
     let bare = text.strip_prefix("$env:").or_else(|| text.strip_prefix('$')).or_else(|| inside(("%", "%")));
     ENCLOSURES.into_iter().any(|ends| inside(ends).is_some()) || bare.is_some_and(is_upper_case_name)
 }

@@ -37,8 +37,7 @@ pub(super) fn read_seal_keys(path: &Path) -> Result<Vec<Arc<Key>>> {
 /// Creates a directory with mode 0700, if it is missing. Missing parents get 0755, so that another
 /// owner can reach it.
 pub(super) fn create_dir(dir: &Path) -> Result<()> {
-    let missing: Vec<_> =
-        dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
+    let missing: Vec<_> = dir.ancestors().take_while(|it| !it.is_empty() && !it.exists()).collect();
     for path in missing.into_iter().rev() {
         let mode = if path == dir { 0o700 } else { 0o755 };
         fs::create_dir(path)

@@ -172,7 +172,7 @@ fn check_annotations(annotations: &BTreeMap<String, Vec<u8>>) -> Result<(), Stri
 
 /// Kubernetes' check for a fully qualified domain name: at least two labels, optional final dot.
 fn is_domain_name(name: &str) -> bool {
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     let label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')

@@ -164,7 +164,7 @@ impl Address {
 }
 
 fn normal_host(host: &str) -> String {
-    host.strip_suffix(":443").unwrap_or(host).to_ascii_lowercase()
+    host.trim_suffix(":443").to_ascii_lowercase()
 }
 
 /// The [`Address`] of a key as text: host and path. All names of Docker Hub give `index.docker.io`.

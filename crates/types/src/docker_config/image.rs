@@ -162,7 +162,7 @@ fn common_mistake(text: &str, kind: Kind) -> Option<&'static str> {
 fn split(name: &str, kind: Kind) -> (&str, &str) {
     if kind == Kind::Server {
         let (host, path) = name.split_once('/').unwrap_or((name, ""));
-        let path = path.strip_suffix('/').unwrap_or(path);
+        let path = path.trim_suffix('/');
         return (host, if matches!(path, "v1" | "v2") { "" } else { path });
     }
     match name.split_once('/') {

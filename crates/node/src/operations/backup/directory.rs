@@ -87,7 +87,7 @@ impl Directory {
 
     fn time_in_name(&self, path: &Path) -> Option<jiff::civil::DateTime> {
         let name = path.file_name()?.to_str()?;
-        let rest = name.strip_prefix(&self.prefix())?.strip_prefix('-')?.strip_suffix(EXTENSION)?;
+        let rest = name.strip_prefix(&self.prefix())?.strip_circumfix('-', EXTENSION)?;
         let time = rest.strip_suffix(&self.suffix()).unwrap_or(rest);
         jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S%.fZ", time).ok()
     }

@@ -68,7 +68,7 @@ impl Plan<'_> {
             chain.filter_map(|ca| problem_of("CA in `tls.user_certificate`", ca.validity)).collect();
 
         for (name, pem) in &self.files {
-            let Some(issuer) = name.strip_prefix("issuer-").and_then(|it| it.strip_suffix(".ca")) else {
+            let Some(issuer) = name.strip_circumfix("issuer-", ".ca") else {
                 continue;
             };
             // Large bundles often have expired CAs, so only the one that lasts longest counts.

@@ -163,5 +163,5 @@ fn restore_as_node(config: &Path, machine: &dyn Machine) -> Result<String> {
         error.trim().trim_start_matches(&error_prefix("pi-region")),
         output.status
     );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }

@@ -68,7 +68,7 @@ fn tree(bench: &Bench) -> BTreeMap<String, Vec<Documented>> {
 
     // The reference also has the commands that the help does not list.
     let reference = bench.run("internal-docs").effects.out;
-    let paths = reference.lines().filter_map(|line| line.strip_prefix("## `pi ")?.strip_suffix('`'));
+    let paths = reference.lines().filter_map(|line| line.strip_circumfix("## `pi ", '`'));
     let commands = paths.map(|path| (path.to_owned(), options(&format!("{path} --help"))));
     commands.chain([(String::new(), options("options"))]).collect()
 }

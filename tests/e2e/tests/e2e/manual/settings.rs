@@ -156,7 +156,7 @@ fn fields(file: &str, name: &str) -> Vec<Field> {
         } else if let Some((name, kind)) = line.strip_prefix("pub ").and_then(|field| field.split_once(": "))
         {
             let kind = kind.trim_end_matches(',');
-            let kind = kind.strip_prefix("Option<").and_then(|it| it.strip_suffix('>')).unwrap_or(kind);
+            let kind = kind.strip_circumfix("Option<", '>').unwrap_or(kind);
             let kind = kind.rsplit("::").next().unwrap_or(kind);
             let (name, kind) = (name.to_owned(), kind.to_owned());
             fields.push(Field { name, kind, meaning: std::mem::take(&mut meaning).join(" "), has_default });

@@ -109,7 +109,7 @@ async fn settings(host: &Host, options: &[&str]) -> String {
     let mut ssh = program::command("ssh");
     ssh.arg("-G").args(options).args(["--", host.as_str(), "true"]);
     match tokio::time::timeout(CONFIG_TIMEOUT, program::output(&mut ssh, tokio::io::empty(), |_| {})).await {
-        Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).into_owned(),
+        Ok(Ok(output)) => String::from_utf8_lossy_owned(output.stdout),
         _ => String::new(),
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct Row {
 
 impl Type {
     pub(super) fn from_word(word: &str) -> Option<Self> {
-        let singular = word.strip_suffix('s').unwrap_or(word);
+        let singular = word.trim_suffix('s');
         [Self::Credential, Self::Quota, Self::Tenant, Self::Issuer]
             .into_iter()
             .find(|it| it.as_str() == singular)
