@@ -123,7 +123,7 @@ async fn a_new_key_works_during_a_flood_of_unknown_keys_and_after_a_failed_fetch
     assert!(refused.to_string().contains("does not publish"), "{refused}");
     issuer.set(&json!({"published": ["rsa1", "rsa2"]}));
     let flood = async {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             send_once(&cluster, &token(json!({"kid": format!("flood-{number}")}))).await.unwrap_err();
         }
     };
