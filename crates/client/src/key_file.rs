@@ -20,8 +20,8 @@ use zeroize::Zeroizing;
 use crate::credential::Credential;
 use crate::hidden::Hidden;
 use crate::model::keyless::{Keyless, LoginCommand};
-use crate::model::syntax_error;
 use crate::model::unknown::{self, Known, Section, UnknownFields, WithUnknown};
+use crate::model::{read_yaml, syntax_error};
 use crate::private_file::{FILE_BYTES_MAX, PrivateFile, plain};
 use crate::tokens::Issued;
 
@@ -399,7 +399,7 @@ impl KeyFile {
 
     /// Parses a credential file. Errors quote no value, which could be a misplaced secret key.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let parsed = match serde_saphyr::from_str::<WithUnknown<Fields>>(text) {
+        let parsed = match read_yaml::<WithUnknown<Fields>>(text) {
             Ok(parsed) if parsed.known.kind == KIND => parsed,
             Err(error) if has_kind_line(text) => {
                 let what = "invalid credential file: the YAML is malformed, or a field has the wrong type";

@@ -7,7 +7,7 @@ pub(crate) mod unknown;
 
 use std::path::Path;
 
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use zeroize::Zeroizing;
 
@@ -162,7 +162,7 @@ impl Config {
     /// Reads a file of the kind `Config`. Refuses mistakes anywhere, and unsupported fields at the
     /// top level. Errors quote no value, because it may be a key.
     pub(crate) fn from_yaml(text: &str) -> Result<Self, String> {
-        let WithUnknown::<Self> { known, unknown } = serde_saphyr::from_str(text).map_err(|error| {
+        let WithUnknown::<Self> { known, unknown } = read_yaml(text).map_err(|error| {
             let what = "invalid pi configuration: a field is unknown or has the wrong type (expected kind \
                         Config with clusters, contexts and users). Only these three are lists, and each of \
                         their entries begins with `- name:`";
@@ -201,6 +201,12 @@ impl Config {
         }
         self.clusters.iter().map(of).chain(self.contexts.iter().map(of)).chain(self.users.iter().map(of))
     }
+}
+
+/// Reads a configuration or a credential file. It takes `"true"` for `true`, because templates
+/// quote their values.
+pub(crate) fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
+    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { coerce_quoted_scalars: true })
 }
 
 /// The message for a YAML syntax error. The parser's own message could quote a secret key.

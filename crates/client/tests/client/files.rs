@@ -193,3 +193,13 @@ users: [{name: a, user: {scope: first}}, {name: a, user: {note: second}}]";
     let users = "users:\n- name: a\n  user:\n    scope: first\n- name: a\n  user:\n    note: second\n";
     assert!(written.ends_with(users), "{}", *written);
 }
+
+#[test]
+fn a_boolean_may_be_quoted_as_templates_write_it() {
+    let config = ConfigFile::parse(&config_with("cluster", r#"insecure-plaintext: "true""#)).unwrap().config;
+    assert!(config.cluster("k").unwrap().insecure_plaintext);
+
+    let quoted = key_file().replace("operator: true", "operator: 'true'");
+    assert!(quoted.contains("'true'"));
+    assert_eq!(KeyFile::parse(&quoted).unwrap().grant, Grant::Operator);
+}
