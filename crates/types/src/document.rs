@@ -213,12 +213,13 @@ impl<'de> Visitor<'de> for NodeVisitor {
         Ok(Node::Number(number.into()))
     }
 
+    // The YAML parser passes 128 bits only if 64 are too few. As text, no digit is lost.
     fn visit_i128<E: de::Error>(self, number: i128) -> Result<Node, E> {
-        serde_json::Number::from_i128(number).map(Node::Number).ok_or_else(too_large)
+        self.visit_string(number.to_string())
     }
 
     fn visit_u128<E: de::Error>(self, number: u128) -> Result<Node, E> {
-        serde_json::Number::from_u128(number).map(Node::Number).ok_or_else(too_large)
+        self.visit_string(number.to_string())
     }
 
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<Node, E> {

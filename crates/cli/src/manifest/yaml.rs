@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use pi_types::document::{Node, Text};
+use serde_json::Value;
 use serde_saphyr::granit_parser::{
     ErrorKind, Event, Options, Parser, ScalarStyle, ScanError, Span, StrInput, Tag,
 };
@@ -350,6 +351,16 @@ fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Res
         }
         _ => Ok(string(text)),
     }
+}
+
+/// The documents as the JSON that Kubernetes makes of them. `None` if the text is not valid YAML,
+/// or an object has a key twice.
+pub(crate) fn to_json(text: &str) -> Option<Vec<Value>> {
+    let documents = read(text, &mut Budget::default()).ok()?.documents;
+    if documents.iter().any(|document| document.duplicate_key().is_some()) {
+        return None;
+    }
+    documents.iter().map(|document| serde_json::to_value(document).ok()).collect()
 }
 
 /// Describes the first YAML syntax error and its position. `None` if the text is valid.

@@ -203,3 +203,11 @@ fn a_boolean_may_be_quoted_as_templates_write_it() {
     assert!(quoted.contains("'true'"));
     assert_eq!(KeyFile::parse(&quoted).unwrap().grant, Grant::Operator);
 }
+
+#[test]
+fn an_unknown_field_keeps_every_digit_of_a_long_number() {
+    for number in ["123456789012345678901234", "-123456789012345678901234"] {
+        let file = ConfigFile::parse(&config_with("context", &format!("serial: {number}"))).unwrap();
+        assert!(file.config.to_yaml().unwrap().contains(number));
+    }
+}

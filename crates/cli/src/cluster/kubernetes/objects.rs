@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pi_cluster_file::Kubernetes;
 use serde_json::Value;
-use serde_saphyr::NonFiniteFloatPolicy;
 
 use crate::cluster::workload::{
     image, is_held, is_observed, is_ready, label, name_of, pod_spec, serves, text,
 };
 use crate::failure::{Failure, Result};
+use crate::manifest;
 
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
 pub(super) const DEPLOYMENT: &str = "Deployment";
@@ -57,14 +57,8 @@ impl Objects {
     /// Reads YAML documents. `source` names them in the error, which leaves out their text, because
     /// they may be Secrets.
     pub(super) fn parse(yaml: &str, source: &str) -> Result<Self> {
-        // Helm leaves a commit id such as 12e4567 unquoted, which would be too large a number.
-        // Kubernetes reads a file mode such as 0440 as octal.
-        let options = serde_saphyr::options! {
-            non_finite_float_policy: NonFiniteFloatPolicy::AsString,
-            legacy_octal_numbers: true,
-        };
-        let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(yaml, options)
-            .map_err(|_| Failure::local(format!("{source} is not valid YAML")))?;
+        let documents = manifest::yaml::to_json(yaml)
+            .ok_or_else(|| Failure::local(format!("{source} is not valid YAML")))?;
         Ok(Self(documents.into_iter().filter(Value::is_object).collect()))
     }
 

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::{FILE_BYTES_MAX, files_in};
 use crate::context::read_file;
+use crate::manifest::yaml;
 
 const KIND: &str = "CredentialProviderConfig";
 const CONFIG_GROUP: &str = "kubelet.config.k8s.io";
@@ -82,7 +83,9 @@ fn parse(bytes: &[u8]) -> Result<Vec<Provider>, String> {
     let text = pi_types::text::read(bytes).map_err(|why| why.to_string())?;
 
     // Parse into a `Value` first, so that an unquoted number fails as a string, as in Kubernetes.
-    let document: Value = serde_saphyr::from_str(&text).map_err(|_| "the file is not valid YAML")?;
+    // Like the kubelet, this uses only the first document.
+    let documents = yaml::to_json(&text).ok_or("the file is not valid YAML")?;
+    let document = documents.into_iter().next().unwrap_or(Value::Null);
     let config: Config = serde_json::from_value(document).map_err(|error| match error.to_string() {
         text if text.starts_with("missing field") || text.starts_with("unknown field") => text,
         _ => format!(
@@ -171,6 +174,8 @@ providers:
     #[test]
     fn a_file_that_stops_the_kubelet_is_refused_without_quoting_values() {
         assert!(parse(VALID.as_bytes()).is_ok());
+        assert!(parse(VALID.replace("hidden", "0x0123456789abcdef0123456789abcdef").as_bytes()).is_ok());
+
         let token = "tokenAttributes: {serviceAccountTokenAudience: pi, requireServiceAccount: true}\n  env:";
         for (from, to, expected) in [
             ("kind: Cred", "kind: NoCred", "kind must be"),
@@ -187,6 +192,7 @@ providers:
             ("1m30s", "10", "wrong type"),
             ("value: hidden", "value: 7", "wrong type"),
             ("{name: PI_SECRET_KEY, value: hidden}", "PI_SECRET_KEY=hidden", "wrong type"),
+            ("providers:", "kind: hidden\nproviders:", "not valid YAML"),
             ("env:", token, "missing field `cacheType`"),
         ] {
             let why = parse(VALID.replace(from, to).as_bytes()).err().unwrap_or_default();

@@ -83,7 +83,8 @@ async fn preferences_a_comma_and_a_commit_id_change_no_result() {
     });
     fs::write(operator.in_home("kuberc"), kuberc.to_string()).unwrap();
     let values = fs::read_to_string(operator.path("values.yaml")).unwrap();
-    operator.write("values.yaml", &format!("{values}node: {{podAnnotations: {{commit: '12e4567'}}}}\n"));
+    let ids = "{commit: '12e4567', build: '0x0123456789abcdef0123456789abcdef'}";
+    operator.write("values.yaml", &format!("{values}node: {{podAnnotations: {ids}}}\n"));
 
     let deploy = "KUBERC=~/kuberc HELM_DEBUG=true pi cluster deploy -f 'Acme, \"Inc\"/cluster.toml' --wait $WAIT --chart $CHART";
     operator
