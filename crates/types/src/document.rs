@@ -213,13 +213,12 @@ impl<'de> Visitor<'de> for NodeVisitor {
         Ok(Node::Number(number.into()))
     }
 
-    // The YAML parser passes 128 bits only if 64 are too few. As text, no digit is lost.
-    fn visit_i128<E: de::Error>(self, number: i128) -> Result<Node, E> {
-        self.visit_string(number.to_string())
+    fn visit_i128<E>(self, number: i128) -> Result<Node, E> {
+        Ok(serde_json::Number::from_i128(number).map_or_else(|| digits(number), Node::Number))
     }
 
-    fn visit_u128<E: de::Error>(self, number: u128) -> Result<Node, E> {
-        self.visit_string(number.to_string())
+    fn visit_u128<E>(self, number: u128) -> Result<Node, E> {
+        Ok(serde_json::Number::from_u128(number).map_or_else(|| digits(number), Node::Number))
     }
 
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<Node, E> {
@@ -249,6 +248,11 @@ impl<'de> Visitor<'de> for NodeVisitor {
         }
         Ok(Node::Map(entries))
     }
+}
+
+/// An integer that is too wide for JSON, as text. A float would lose digits.
+fn digits(number: impl ToString) -> Node {
+    Node::String(Zeroizing::new(number.to_string()))
 }
 
 fn too_large<E: de::Error>() -> E {

@@ -15,11 +15,12 @@ fn an_object_shows_its_keys_in_order_and_converts_with_the_last_duplicate() {
 
 /// YAML parsers pass wide integers and owned strings.
 #[test]
-fn a_wide_integer_is_accepted_only_if_json_can_represent_it() {
+fn a_wide_integer_becomes_text_if_json_cannot_represent_it() {
     let signed = |number| Node::deserialize(I128Deserializer::<Error>::new(number)).map(|it| it.to_json());
     let unsigned = |number| Node::deserialize(U128Deserializer::<Error>::new(number)).map(|it| it.to_json());
     assert_eq!((signed(-7), unsigned(7)), (Ok(json!(-7)), Ok(json!(7))));
-    assert!(signed(i128::MIN).is_err() && unsigned(u128::MAX).is_err());
+    assert_eq!(signed(i128::MIN), Ok(json!(i128::MIN.to_string())));
+    assert_eq!(unsigned(u128::MAX), Ok(json!(u128::MAX.to_string())));
 
     let text = Node::deserialize(StringDeserializer::<Error>::new("x".to_owned())).unwrap();
     assert_eq!(text.to_json(), json!("x"));
