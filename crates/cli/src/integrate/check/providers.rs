@@ -78,14 +78,19 @@ pub(super) fn load(path: &Path) -> Result<Vec<Provider>, String> {
     }
 }
 
+/// `None` for invalid YAML, or for several documents that are not empty.
+fn only_document(text: &str) -> Option<Value> {
+    let mut documents = yaml::to_json(text)?.into_iter().filter(|document| !document.is_null());
+    let first = documents.next().unwrap_or(Value::Null);
+    documents.next().is_none().then_some(first)
+}
+
 /// Errors quote no value, because `env` and `args` may hold a key.
 fn parse(bytes: &[u8]) -> Result<Vec<Provider>, String> {
     let text = pi_types::text::read(bytes).map_err(|why| why.to_string())?;
 
     // Parse into a `Value` first, so that an unquoted number fails as a string, as in Kubernetes.
-    // Like the kubelet, this uses only the first document.
-    let documents = yaml::to_json(&text).ok_or("the file is not valid YAML")?;
-    let document = documents.into_iter().next().unwrap_or(Value::Null);
+    let document = only_document(&text).ok_or("the file is not valid YAML")?;
     let config: Config = serde_json::from_value(document).map_err(|error| match error.to_string() {
         text if text.starts_with("missing field") || text.starts_with("unknown field") => text,
         _ => format!(
@@ -174,6 +179,7 @@ providers:
     #[test]
     fn a_file_that_stops_the_kubelet_is_refused_without_quoting_values() {
         assert!(parse(VALID.as_bytes()).is_ok());
+        assert!(parse(format!("---\n{VALID}---\n").as_bytes()).is_ok());
         assert!(parse(VALID.replace("hidden", "0x0123456789abcdef0123456789abcdef").as_bytes()).is_ok());
 
         let token = "tokenAttributes: {serviceAccountTokenAudience: pi, requireServiceAccount: true}\n  env:";
@@ -193,6 +199,7 @@ providers:
             ("value: hidden", "value: 7", "wrong type"),
             ("{name: PI_SECRET_KEY, value: hidden}", "PI_SECRET_KEY=hidden", "wrong type"),
             ("providers:", "kind: hidden\nproviders:", "not valid YAML"),
+            ("hidden}]\n", "hidden}]\n---\nkind: Other\n", "not valid YAML"),
             ("env:", token, "missing field `cacheType`"),
         ] {
             let why = parse(VALID.replace(from, to).as_bytes()).err().unwrap_or_default();
