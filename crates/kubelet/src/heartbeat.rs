@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use pi_client::{CallOptions, Error, nodes, reason};
 use pi_runtime::backoff::Backoff;
-use rand::rngs::SmallRng;
+use pi_runtime::random;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::context::{Context, is_new_error};
@@ -24,7 +24,7 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Registers and sends heartbeats, and starts over if the region rejects this run. Never returns.
 pub(crate) async fn run(context: Arc<Context>) -> anyhow::Result<()> {
     let Context { config, client, instance, .. } = &*context;
-    let mut delays = Backoff::new(RETRY_MIN, RETRY_MAX, 2.0, 0.5)?.iter(rand::make_rng::<SmallRng>());
+    let mut delays = Backoff::new(RETRY_MIN, RETRY_MAX, 2.0, 0.5)?.iter(random::generator());
     let mut last_error = None;
     loop {
         let request = nodes::RegisterRequest {

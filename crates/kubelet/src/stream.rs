@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pi_client::{CallOptions, nodes};
 use pi_runtime::backoff::Backoff;
-use rand::rngs::SmallRng;
+use pi_runtime::random;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -34,7 +34,7 @@ impl Group {
 /// Passes the watch's events to the planner forever. A failed send means that the kubelet stops.
 pub(crate) async fn run(context: Arc<Context>, inputs: Sender<Input>) -> anyhow::Result<()> {
     let mut lease = context.lease.subscribe();
-    let mut delays = Backoff::default().iter(rand::make_rng::<SmallRng>());
+    let mut delays = Backoff::default().iter(random::generator());
     let mut last_error = None;
     let mut group = Group::default();
     loop {

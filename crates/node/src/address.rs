@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 261;
 /// brackets) and a port from 1 to 65535. Checks only the syntax.
 pub(crate) fn is_host_and_port(address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else { return false };
-    let bare = host.strip_circumfix('[', ']').unwrap_or(host);
+    let bare = pi_runtime::host::without_brackets(host);
     let host_fits = match bare.parse::<IpAddr>() {
         Ok(ip) => !ip.is_unspecified() && ip.is_ipv6() == host.starts_with('['),
         Err(_) => !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b)),

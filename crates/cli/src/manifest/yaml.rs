@@ -360,7 +360,7 @@ pub(crate) fn to_json(text: &str) -> Option<Vec<Value>> {
     if documents.iter().any(|document| document.duplicate_key().is_some()) {
         return None;
     }
-    documents.iter().map(|document| serde_json::to_value(document).ok()).collect()
+    Some(documents.iter().map(Node::to_json).collect())
 }
 
 /// Describes the first YAML syntax error and its position. `None` if the text is valid.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pi_runtime::backoff::{Backoff, Delays};
+use pi_runtime::random;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, timeout_at};
 
@@ -56,7 +57,7 @@ impl<'a> Search<'a> {
                 return Some(node);
             }
 
-            let delays = self.delays.get_or_insert_with(|| Backoff::default().iter(rand::make_rng()));
+            let delays = self.delays.get_or_insert_with(|| Backoff::default().iter(random::generator()));
             let retry_at = Instant::now() + delays.next_delay();
             if retry_at >= self.ends_at() {
                 break;

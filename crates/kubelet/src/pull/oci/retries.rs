@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pi_registry::{Refused, RequestError, Retry};
 use pi_runtime::backoff::{Backoff, Delays};
+use pi_runtime::random;
 use rand::rngs::SmallRng;
 
 /// Maximum number of consecutive attempts without progress.
@@ -24,7 +25,7 @@ pub(crate) struct Retries {
 impl Retries {
     pub(crate) fn new() -> Self {
         let backoff = Backoff::new(PAUSE, PAUSE_MAX, 2.0, 0.5).unwrap_or_default();
-        Self { failed: 0, delays: backoff.iter(rand::make_rng()) }
+        Self { failed: 0, delays: backoff.iter(random::generator()) }
     }
 
     /// Waits until the request may be repeated, or returns the failure if it must not be.
