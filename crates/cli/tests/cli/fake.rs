@@ -360,7 +360,14 @@ impl Secrets for Fake {
             if !request.validate_only {
                 *found = after.clone();
             }
-            Ok(secrets::UpdateResponse { secret: Some(after.0), changed, changed_registries, warnings })
+            Ok(secrets::UpdateResponse {
+                secret: Some(after.0),
+                changed,
+                changed_registries,
+                warnings,
+                replaced_logins: Vec::new(),
+                remembers_logins: true,
+            })
         })
     }
 

@@ -226,14 +226,14 @@ async fn of_concurrent_restores_only_as_many_succeed_as_the_quota_allows() {
 async fn a_purge_keeps_nothing() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    for new in [Some("new"), Some("leaked"), None] {
-        node.set_password("db", "other").await;
-        node.set_password("db", "leaked").await;
+    for (leaked, new) in [("leaked-1", Some("first")), ("leaked-2", Some("leaked-2")), ("leaked-3", None)] {
+        node.set_password("db", &format!("before-{leaked}")).await;
+        node.set_password("db", leaked).await;
         let purge = UpdateRequest { payload: new.map(payload), ..update_request("db") };
         history(&node).update_and_purge(tenant("acme", purge)).await.unwrap();
         assert_eq!(earlier_payloads(&node), 0);
         assert_eq!(reason(roll_back(&node, "db", 0).await), "VERSION_NOT_FOUND");
-        assert_password(&node, "db", new.unwrap_or("leaked")).await;
+        assert_password(&node, "db", new.unwrap_or(leaked)).await;
     }
 
     node.set_password("db", "new").await;

@@ -178,6 +178,7 @@ fn every_reason_settles_earlier_attempts_or_is_known_not_to() {
         reason::AUDIT_UNAVAILABLE,
         reason::ISSUER_UNAVAILABLE,
         reason::ISSUER_MISMATCH,
+        reason::LOGIN_REPLACED,
     ];
 
     for reason in every_reason() {

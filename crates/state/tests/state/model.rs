@@ -28,7 +28,7 @@ use coverage::Coverage;
 use proptest::test_runner::{Config, FileFailurePersistence, TestRunner};
 
 /// The newest log format. Histories start in, and are raised to, every format up to this one.
-const NEWEST_FORMAT: u32 = pi_state::MARKED_DATE_CHANGES;
+const NEWEST_FORMAT: u32 = pi_state::REPLACED_LOGINS;
 
 const COMMANDS_PER_HISTORY: usize = 1_000;
 const HISTORIES: u32 = 30;

@@ -19,6 +19,7 @@ mod names;
 mod patterns;
 mod pods;
 mod properties;
+mod replaced;
 mod secrecy;
 mod selector;
 mod shares;

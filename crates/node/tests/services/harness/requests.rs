@@ -89,7 +89,7 @@ pub fn labels_request(name: &str, labels: &[(&str, &str)]) -> UpdateRequest {
 /// Asks for an image's login among `secrets`, or among all secrets if that is empty.
 pub fn image_request(image: &str, secrets: &[&str]) -> AccessImageRequest {
     let secrets = secrets.iter().map(|name| (*name).to_owned()).collect();
-    AccessImageRequest { region: REGION.into(), namespace: String::new(), image: image.into(), secrets }
+    AccessImageRequest { region: REGION.into(), image: image.into(), secrets, ..Default::default() }
 }
 
 pub fn list_request() -> ListRequest {

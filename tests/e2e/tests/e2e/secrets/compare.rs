@@ -133,8 +133,7 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apply_warns_of_an_outdated_copy_and_of_a_removed_login() {
-    const OUTDATED: &str = "older than the stored secret";
+async fn apply_refuses_an_outdated_copy_and_warns_of_a_removed_login() {
     let (cluster, pi) = start("outdated").await;
     let export =
         async |region| pi.ok(&["secret", "get", "db", "--reveal", "-o=yaml", "-r", region]).await.out;
@@ -142,16 +141,11 @@ async fn apply_warns_of_an_outdated_copy_and_of_a_removed_login() {
         format!("apply -f {} -r {region} --dry-run=server", write_in(cluster.dir(), "input", text))
     };
 
-    pi.line(&format!("secret delete db --purge -r {EU}"), Exit::Success).await;
-    pi.line(&format!("secret create db {LOGIN}=hidden-0 -r {EU}"), Exit::Success).await;
-    let before = export(US).await;
-    assert!(!pi.line(&apply(&before, EU), Exit::Success).await.contains(OUTDATED));
-
     pi.line(&format!("secret update db {LOGIN}=hidden-2"), Exit::Success).await;
-    pi.line(&apply(&before, US), Exit::Error).await;
-    assert_advice(&pi, &apply(&export(EU).await, US), Exit::Success, OUTDATED).await;
-    assert!(!pi.line(&apply(&export(US).await, EU), Exit::Success).await.contains(OUTDATED));
+    assert_advice(&pi, &apply(&export(EU).await, US), Exit::Error, "replaced this login").await;
+    pi.line(&apply(&export(US).await, EU), Exit::Success).await;
 
+    pi.line(&format!("secret update db {LOGIN}=hidden-2 -r {EU}"), Exit::Success).await;
     pi.line(&format!("secret update db --merge {}=hidden-3", LOGIN.replace(":1", ":2")), Exit::Success).await;
     let copied = pi.line(&apply(&export(EU).await, US), Exit::Success).await;
     assert!(copied.contains("the login for 127.0.0.1:2 was removed"), "{copied}");

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::team::{Team, auth, payload, token};
 
 const ROTATE: &str = "secret rotate db --docker-server=a.test --docker-password";
+const REPLACED: &str = "replaced this login for a.test";
 const VERBS: [&str; 3] = ["apply", "replace", "replace --force"];
 
 fn manifest(name: &str, payload: &Value) -> Value {
@@ -24,7 +25,7 @@ async fn send(team: &Team, verb: &str, payload: &Value, code: Exit) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_manifest_undoes_no_rotation_until_it_has_caught_up() {
+async fn no_command_brings_a_replaced_password_back_and_a_newer_one_passes() {
     let team = Team::start("manifest-rotation").await;
     let with = |password| payload(&[("a.test", password), ("b.test", "other")]);
     send(&team, "apply", &with("first"), Exit::Success).await;
@@ -33,95 +34,90 @@ async fn an_old_manifest_undoes_no_rotation_until_it_has_caught_up() {
         team.admin.line(&format!("secret update db --all-regions {option}"), Exit::Success).await;
     }
 
+    // A manifest that has caught up does not end the protection.
+    send(&team, "apply", &with("second"), Exit::Success).await;
     for verb in VERBS {
-        for old in [with("first"), payload(&[("b.test", "other")])] {
-            assert_has(&send(&team, verb, &old, Exit::Error).await, &["has replaced its login for a.test"]);
-        }
+        assert_has(&send(&team, verb, &with("first"), Exit::Error).await, &[REPLACED]);
+    }
+    let update = format!("secret update db --from-file={}", team.save("old.json", with("first")));
+    for regions in ["--all-regions", "-r=eu-west1"] {
+        assert_has(&team.pipeline.line(&format!("{update} {regions}"), Exit::Error).await, &[REPLACED]);
     }
     team.assert_passwords(&[("a.test", "second"), ("b.test", "other")]).await;
 
-    // The stored payload has other bytes than this one.
-    send(&team, "apply", &with("second"), Exit::Success).await;
-    assert_eq!(team.metadata().await["annotations"], Value::Null);
     send(&team, "apply", &with("third"), Exit::Success).await;
     team.assert_passwords(&[("a.test", "third"), ("b.test", "other")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_in_one_region_changes_no_secret_in_any_and_its_advice_works() {
+async fn a_refusal_in_one_region_holds_back_only_that_secret_and_its_advice_works() {
     let team = Team::start("manifest-regions").await;
     team.create(&payload(&[("a.test", "first")]), "").await;
-    team.admin.line(&format!("{ROTATE}=second -r {EU}"), Exit::Success).await;
+    for password in ["second", "third"] {
+        team.admin.line(&format!("{ROTATE}={password} -r {EU}"), Exit::Success).await;
+    }
 
-    let newer = payload(&[("a.test", "third")]);
-    let files =
-        [team.save("new.json", manifest("new", &newer)), team.save("db.json", manifest("db", &newer))];
+    let old = payload(&[("a.test", "second")]);
+    let files = [team.save("db.json", manifest("db", &old)), team.save("new.json", manifest("new", &old))];
     let apply = format!("apply --all-regions -f {}", files.join(" -f "));
-    let refused = team.pipeline.line(&apply, Exit::Error).await;
+    let refused = team.pipeline.line(&apply, Exit::Partial).await;
+    assert_has(&refused, &[REPLACED, "was not changed, because eu-west1 has not accepted it"]);
     assert_eq!(team.passwords_in(US).await["a.test"], "first");
-    team.admin.line("secret get new", Exit::Error).await;
+    team.admin.line("secret get new --all-regions", Exit::Success).await;
 
-    let advice = refused.split('`').rfind(|part| part.starts_with("pi secret update")).unwrap();
-    let advice = format!("{} -r {EU}", &advice["pi ".len()..advice.find(" -r ").unwrap()]);
-    assert_has(&refused, &["--merge --annotation secrets.pi/rotated="]);
-    team.admin.line(&format!("{advice} --merge --annotation secrets.pi/rotated="), Exit::Success).await;
+    let advice = refused.split('`').find_map(|part| part.strip_prefix("pi secret update")).unwrap();
+    let advice = format!("secret update{} --docker-password=second", advice.replace("USER", "bob"));
+    team.pipeline.line(&advice, Exit::Success).await;
     team.pipeline.line(&apply, Exit::Success).await;
-    team.assert_passwords(&[("a.test", "third")]).await;
+    team.assert_passwords(&[("a.test", "second")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fresh_token_and_a_current_export_pass_a_rotation_and_no_manifest_sets_its_mark() {
-    let team = Team::start("manifest-passes").await;
+async fn a_refused_document_stops_no_renewal_of_a_token() {
+    let team = Team::start("manifest-renewal").await;
     team.create(&payload(&[("a.test", "first")]), "").await;
+    let export = team.admin.json(&["secret", "get", "db", "--reveal"]).await;
     team.admin.line(&format!("{ROTATE}=second"), Exit::Success).await;
-    send(&team, "apply", &payload(&[("a.test", &token(25 * 3_600))]), Exit::Error).await;
-    send(&team, "apply", &payload(&[("a.test", &token(12 * 3_600))]), Exit::Success).await;
 
-    team.admin.line(&format!("{ROTATE}=third"), Exit::Success).await;
-    let mut export = team.admin.json(&["secret", "get", "db", "--reveal"]).await;
-    assert_eq!(export["metadata"]["annotations"], json!({"secrets.pi/rotated": "a.test"}));
-    export["stringData"] = json!({".dockerconfigjson": payload(&[("a.test", "fourth")]).to_string()});
-    team.admin.line(&format!("apply -f {}", team.save("export.json", export)), Exit::Success).await;
-    assert_eq!(team.passwords_in(US).await["a.test"], "fourth");
-    assert_eq!(team.metadata().await["annotations"], Value::Null);
+    let with = |password| manifest("db", &payload(&[("a.test", password)]));
+    let refused = [("apply", with("first")), ("apply", with("null")), ("replace", export)];
+    for (run, (verb, document)) in (1..).zip(refused) {
+        let renewed = token(3_600 + run);
+        let cloud = team.save("cloud.json", manifest("cloud", &payload(&[("b.test", &renewed)])));
+        let line = format!("{verb} -r {US} -f {} -f {cloud}", team.save("db.json", document));
+
+        team.pipeline.line(&line, Exit::Partial).await;
+        assert_has(&team.admin.ok(&["secret", "get", "cloud", "--reveal"]).await.out, &[&renewed]);
+    }
+    team.assert_passwords(&[("a.test", "second")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outdated_export_is_applied_only_if_it_changes_no_login() {
+async fn two_jobs_may_take_turns_with_tokens_that_end_within_a_day() {
+    let team = Team::start("manifest-tokens").await;
+    let [short, other, long] = [12, 11, 25].map(|hours| payload(&[("a.test", &token(hours * 3_600))]));
+
+    for passing in [&long, &short, &other, &short] {
+        send(&team, "apply", passing, Exit::Success).await;
+    }
+    assert_has(&send(&team, "apply", &long, Exit::Error).await, &[REPLACED]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outdated_export_passes_until_its_login_is_replaced() {
     let team = Team::start("manifest-export").await;
     team.create(&payload(&[("a.test", "first")]), "").await;
-    let mut export = team.admin.json(&["secret", "get", "db", "--reveal"]).await;
-    let apply = format!("apply -r {US} -f {}", team.save("export.json", &export));
+    let export = team.save("export.json", team.admin.json(&["secret", "get", "db", "--reveal"]).await);
+    let apply = |region| format!("apply -r {region} -f {export}");
 
     team.admin.line("label secret db team=shop", Exit::Success).await;
-    team.pipeline.line(&apply, Exit::Success).await;
-    team.admin.line("secret update db --docker-password=second", Exit::Success).await;
-    assert_has(&team.pipeline.line(&apply, Exit::Error).await, &["remove metadata.resourceVersion"]);
-    assert_eq!(team.passwords_in(US).await["a.test"], "second");
+    team.pipeline.line(&apply(US), Exit::Success).await;
 
-    // Without a region, the resourceVersion may be that of Kubernetes.
-    export["metadata"].as_object_mut().unwrap().remove("region");
-    team.save("export.json", &export);
-    team.pipeline.line(&apply, Exit::Success).await;
-    assert_eq!(team.passwords_in(US).await["a.test"], "first");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_export_from_before_a_rotation_is_told_both_steps_at_once() {
-    let team = Team::start("manifest-two-steps").await;
-    team.create(&payload(&[("a.test", "first")]), "").await;
-    let mut export = team.admin.json(&["secret", "get", "db", "--reveal"]).await;
-    team.admin.line(&format!("{ROTATE}=second"), Exit::Success).await;
-
-    let apply = format!("apply -r {US} -f {}", team.save("export.json", &export));
-    let unmark = "--merge --annotation secrets.pi/rotated=";
-    assert_has(&team.pipeline.line(&apply, Exit::Error).await, &["remove metadata.resourceVersion", unmark]);
-
-    export["metadata"].as_object_mut().unwrap().remove("resourceVersion");
-    team.save("export.json", &export);
-    team.admin.line(&format!("secret update db -r {US} {unmark}"), Exit::Success).await;
-    team.pipeline.line(&apply, Exit::Success).await;
-    assert_eq!(team.passwords_in(US).await["a.test"], "first");
+    team.admin.line("secret update db --all-regions --docker-password=second", Exit::Success).await;
+    for region in [US, EU] {
+        assert_has(&team.pipeline.line(&apply(region), Exit::Error).await, &[REPLACED]);
+    }
+    team.assert_passwords(&[("a.test", "second")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -192,7 +192,7 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
             ran.exits(Exit::Error);
         }
     }
-    assert_eq!(pi.ok(&finalize).await.out, format!("region/{US} upgraded: log format 10\n"));
+    assert_eq!(pi.ok(&finalize).await.out, format!("region/{US} upgraded: log format 11\n"));
     load.progress(50).await.unwrap();
     load.verified(&cluster).await;
 
