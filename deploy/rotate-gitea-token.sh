@@ -250,7 +250,8 @@ store_token() {
     read -r ending username <<<"$shown"
     [[ $ending != '?' ]] || save "$(ending_file "$1")" new_ending
 
-    # The secret is changed last, so an earlier run that has reached it has finished the rotation.
+    # With --fail-if-left, the secret is changed only after all others. So an earlier run that has
+    # reached it has finished the rotation.
     logins=$(secret_logins)
     regions=$(regions_without "$logins" "$(new_ending)")
     [[ $regions ]] || return 0
@@ -288,7 +289,7 @@ revoke_earlier_tokens() {
 }
 
 # Revokes the token with the name $1, if it exists. Fails if a secret has that token, which a
-# rollback or an old manifest may have stored since `pi secret rotate` searched for it.
+# rollback or a new secret may have stored since `pi secret rotate` searched for it.
 revoke_token() {
     local ending holders='' shown file
     ending=$(ending_of "$1")

@@ -10,6 +10,15 @@ pub const BAD_LOGIN: &str = "Check that the password is complete, and was issued
 pub const OR_BAD_IMAGE: &str =
     ". If the password is right, check the image's name and the registry's policies";
 
+/// A further sentence for the statuses 403 and 429, which a locked account gives to the right
+/// password too. Empty for any other status.
+pub fn on_lock(code: u16) -> &'static str {
+    match code {
+        403 | 429 => ". The account may be locked after failed logins, and each attempt can prolong that",
+        _ => "",
+    }
+}
+
 /// For [`Refused::Unasked`] with the status 401 or 403.
 pub fn unasked(code: u16) -> &'static str {
     if code == 401 {

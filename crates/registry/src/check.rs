@@ -1,6 +1,9 @@
 //! Tests a login against its registry, for `--verify`, `pi secret verify` and `pi integrate`.
 //!
 //! This is the only place that sends a login which the registry has not demanded.
+//!
+//! **Invariant:** a check ends at the first 401, 403 or 429 in answer to the login, because
+//! registries lock an account after a few failed logins.
 
 use std::time::Duration;
 
@@ -33,6 +36,22 @@ pub enum Checked {
     Unproven(String),
 }
 
+/// Why a check failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckError {
+    /// The cause.
+    pub refused: Refused,
+    /// Whether the token server had issued a token for the image. After a 401 or 403, the login may
+    /// then be right, and only lack the permission.
+    pub has_token: bool,
+}
+
+impl From<Refused> for CheckError {
+    fn from(refused: Refused) -> Self {
+        Self { refused, has_token: false }
+    }
+}
+
 /// When a registry whose root answers without a login is offered the login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
@@ -60,7 +79,7 @@ pub struct Check<'a> {
 
 impl Check<'_> {
     /// Checks that the registry accepts the login and lets it pull `wanted`. Downloads no layers.
-    pub async fn run(&self, wanted: Option<Wanted<'_>>) -> Result<Checked, Refused> {
+    pub async fn run(&self, wanted: Option<Wanted<'_>>) -> Result<Checked, CheckError> {
         if let Some(wanted) = wanted
             && self.pull_proves_login(wanted).await?
         {
@@ -81,7 +100,7 @@ impl Check<'_> {
             && let Err(Refused::Status(code @ (401 | 403))) =
                 self.in_time(&session, offer_login(&session, response, self.offer)).await
         {
-            return Err(Refused::Login(code));
+            return Err(Refused::Login(code).into());
         }
         Ok(checked)
     }
@@ -94,18 +113,20 @@ impl Check<'_> {
     }
 
     /// Fails unless the login can pull the image. Returns whether that proves the login.
-    async fn pull_proves_login(&self, wanted: Wanted<'_>) -> Result<bool, Refused> {
-        match self.image(wanted, Some(self.login)).await {
+    async fn pull_proves_login(&self, wanted: Wanted<'_>) -> Result<bool, CheckError> {
+        let session = self.session(Some(wanted.repository), Some(self.login))?;
+        match self.image(&session, wanted).await {
             // Harbor answers a wrong password with an anonymous token, which can pull public
             // images. So the pull proves the login only if it fails without one.
             Ok(Checked::Accepted | Checked::Unproven(_)) => {
-                Ok(matches!(self.image(wanted, None).await, Err(Refused::Status(401 | 403 | 404))))
+                let anonymous = self.session(Some(wanted.repository), None)?;
+                Ok(matches!(self.image(&anonymous, wanted).await, Err(Refused::Status(401 | 403 | 404))))
             }
             Ok(Checked::Open | Checked::Redirected(_)) => Ok(false),
             Err(Refused::Status(400)) if matches!(self.without_image().await, Err(Refused::Login(_))) => {
-                Err(Refused::Login(400))
+                Err(Refused::Login(400).into())
             }
-            Err(refused) => Err(refused),
+            Err(refused) => Err(CheckError { refused, has_token: session.auth.lock().await.has_token() }),
         }
     }
 
@@ -117,9 +138,8 @@ impl Check<'_> {
         }
     }
 
-    async fn image(&self, wanted: Wanted<'_>, login: Option<&Entry>) -> Result<Checked, Refused> {
-        let session = self.session(Some(wanted.repository), login)?;
-        self.in_time(&session, request_image(&session, wanted.version)).await
+    async fn image(&self, session: &Session<'_>, wanted: Wanted<'_>) -> Result<Checked, Refused> {
+        self.in_time(session, request_image(session, wanted.version)).await
     }
 
     fn session<'s>(

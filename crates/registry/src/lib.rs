@@ -27,7 +27,7 @@ mod session;
 mod tests;
 mod time;
 
-pub use check::{Check, Checked, Offer, Wanted};
+pub use check::{Check, CheckError, Checked, Offer, Wanted};
 pub use connections::{Connections, Options, Settings, TokenServers};
 pub use failure::{Refused, RequestError, Retry, status};
 pub use pi_net::https::Cause;

@@ -101,7 +101,7 @@ fn search_for<'a>(
 
     chosen.sort_by_key(|(copy, _)| copy.stored_ms);
     let (newest, current) = chosen.pop().ok_or_else(|| holders::no_login(id, copies))?;
-    let search = Search { current, former_user: args.old_username.as_deref(), old: None };
+    let search = Search { current, former_user: args.old_username.as_deref(), old: Vec::new() };
 
     chosen.retain(|(_, logins)| logins.iter().any(|login| search.judge(login).is_some()));
     for (copy, _) in &chosen {
@@ -118,7 +118,7 @@ fn search_for<'a>(
 /// registry. The command could not tell which of the two has the current password.
 fn unambiguous_logins(copy: &Holder) -> Result<Vec<&Login>> {
     let is_outdated_by = |login: &Login, current| {
-        Search { current: vec![current], former_user: None, old: None }.judge(login).is_some()
+        Search { current: vec![current], former_user: None, old: Vec::new() }.judge(login).is_some()
     };
 
     let logins = &copy.logins;

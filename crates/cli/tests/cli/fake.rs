@@ -67,6 +67,8 @@ pub struct Fake {
     pub barrier: Arc<Mutex<Option<Arc<tokio::sync::Barrier>>>>,
     /// The number of requests to update a secret, with dry runs.
     pub updates: Arc<AtomicUsize>,
+    /// If set, the regions report that they cannot remember replaced logins.
+    pub is_unfinalized: Arc<AtomicBool>,
     /// Set by the first request to create the secret `lost`, whose outcome is unknown.
     has_lost: Arc<AtomicBool>,
     revision: Arc<AtomicU64>,
@@ -293,11 +295,12 @@ impl Secrets for Fake {
         })
     }
 
+    /// Confirms no replaced login, and returns no login either.
     async fn access_image(
         &self,
         _: Request<secrets::AccessImageRequest>,
     ) -> Reply<secrets::AccessImageResponse> {
-        Err(Status::unimplemented("fake"))
+        Ok(Response::new(secrets::AccessImageResponse::default()))
     }
 
     /// Returns pages of two, to exercise pagination. Supports only the selector `team=…`.
@@ -366,7 +369,7 @@ impl Secrets for Fake {
                 changed_registries,
                 warnings,
                 replaced_logins: Vec::new(),
-                remembers_logins: true,
+                remembers_logins: !self.is_unfinalized.load(Ordering::Relaxed),
             })
         })
     }

@@ -1,5 +1,5 @@
 //! `pi secret rotate`: which logins it replaces, and how it deals with other writers and with
-//! Ctrl-C. `tests/e2e` covers failed regions, roles and the undo.
+//! Ctrl-C. `tests/e2e` covers repeated rotations, roles and the undo.
 
 use std::io::Write;
 use std::process::Child;
@@ -73,11 +73,50 @@ fn a_rotation_reaches_every_holder_and_prints_the_changes_the_rest_and_the_undo(
     assert_eq!(logins(&home, "regcred"), [NEW, "q.test=carol:her-pw"]);
     let pull = logins(&home, "pull -n shop -r eu-west1");
     assert_eq!(pull, ["https://R.test:443/v1/=bob:new-pw", "r.test/team=bob:new-pw"]);
+}
 
-    let again = rotate(&home, ROTATE);
-    again.reports("already has this login");
-    assert_eq!(rows(&again)[1..], ["us-central1 shop mirror m.test same user"]);
-    assert!(!again.err.contains("rollback"), "{again:?}");
+#[test]
+fn a_secret_that_remembers_no_login_counts_each_other_password_of_its_user() {
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    store(&home, "regcred", &[OLD]);
+    store(&home, "created", &[NEW]);
+    store(&home, "personal --annotation=secrets.pi/personal-logins=r.test", &[OLD]);
+    store(&home, "mirror -n shop", &["m.test=bob:old-pw"]);
+    rotate_but_leave_some(&home, ROTATE);
+
+    for (name, is_unfinalized) in [("created", false), ("personal", false), ("regcred", true)] {
+        fake.is_unfinalized.store(is_unfinalized, Ordering::Relaxed);
+        let again = rotate_but_leave_some(&home, &ROTATE.replace("regcred", name));
+        again.reports("already has this login").reports("may still have the old password");
+        assert_eq!(rows(&again)[1..], ["us-central1 shop mirror m.test same user"]);
+        assert_eq!(again.err.contains("cannot yet remember"), is_unfinalized, "{again:?}");
+        assert!(!again.err.contains("rollback"), "{again:?}");
+    }
+}
+
+#[test]
+fn while_a_region_is_down_the_named_secret_changes_only_if_its_old_login_is_remembered() {
+    let personal = " --annotation=secrets.pi/personal-logins=r.test";
+    for (is_unfinalized, mark, expected) in [(false, "", NEW), (true, "", OLD), (false, personal, OLD)] {
+        let fake = Fake::start(&["eu-west1", "us-central1"], &["eu-west1"]);
+        fake.fails_fast.store(true, Ordering::Relaxed);
+        fake.is_unfinalized.store(is_unfinalized, Ordering::Relaxed);
+        let home = home_of(&fake);
+        store(&home, &format!("regcred{mark}"), &[OLD]);
+        store(&home, "pull", &[OLD]);
+
+        let ran = home.run_stdin(ROTATE, "new-pw");
+        ran.reports("do not revoke the old password").reports("repeat this command").exits(Exit::Partial);
+        assert_eq!([logins(&home, "pull"), logins(&home, "regcred")], [[NEW], [expected]]);
+        assert_eq!(ran.err.contains("is changed last"), expected == OLD, "{ran:?}");
+        assert_eq!(ran.err.matches("upgrade finalize -r us-central1`").count(), usize::from(is_unfinalized));
+
+        home.run_stdin(ROTATE, "new-pw").exits(Exit::Partial);
+        fake.up("eu-west1");
+        rotate(&home, ROTATE);
+        assert_eq!(logins(&home, "regcred"), [NEW]);
+    }
 }
 
 #[test]
@@ -215,8 +254,6 @@ fn fail_if_left_changes_nothing_while_a_login_would_keep_the_old_password() {
     home.run("secret delete left -r eu-west1").succeeded();
     rotate(&home, &strict);
     assert_eq!(logins(&home, "regcred -r eu-west1"), [NEW]);
-    rotate_but_leave_some(&home, &strict)
-        .reports("the logins marked \"same user\" may still have the old password");
 }
 
 #[test]

@@ -46,6 +46,13 @@ pub(crate) struct State {
     renew_at: Option<Instant>,
 }
 
+impl State {
+    /// Whether a token server has issued the token in `header`.
+    pub(crate) fn has_token(&self) -> bool {
+        self.renew_at.is_some()
+    }
+}
+
 #[derive(Deserialize)]
 struct Token {
     #[serde(default, deserialize_with = "wiped")]

@@ -7,6 +7,7 @@ mod exports;
 mod gitea_rotation;
 mod history;
 mod limits;
+mod lockout;
 mod manifests;
 mod precheck;
 mod program;

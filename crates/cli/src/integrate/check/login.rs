@@ -184,8 +184,9 @@ impl Login {
             )),
             Refused::Status(code @ (401 | 403)) | Refused::Login(code) => Err(format!(
                 "the registry rejects the login, or denies it this image ({}). Check the image's name, the \
-                 user's permissions, a token's scopes and the registry's policies{on_tags}. {}",
+                 user's permissions, a token's scopes and the registry's policies{on_tags}{}. {}",
                 status(code),
+                advice::on_lock(code),
                 self.how_to_update(target)
             )),
             Refused::Status(404) | Refused::Unasked(404) if !is_image => {
@@ -198,7 +199,7 @@ impl Login {
             }
             Refused::Unasked(404) => Err("the registry has no such image, and asked for no login".to_owned()),
             Refused::Status(code) | Refused::Unasked(code) => {
-                Err(format!("the registry returned {}{on_tags}", status(code)))
+                Err(format!("the registry returned {}{on_tags}{}", status(code), advice::on_lock(code)))
             }
             Refused::LoginWithheld(why) | Refused::Incomplete(why) => Err(why),
             Refused::Unreachable { why, address } => untested(advice::with_address(&why, &address)),
@@ -228,12 +229,12 @@ impl Login {
             connections,
             registry,
             login,
-            // The check asks only whether this pull works, and it trusts every token server.
+            // The check asks only whether this pull works.
             offer: pi_registry::Offer::IfChallenged,
             timeout: REGISTRY_TIMEOUT,
             timeout_option: None,
         };
-        check.run(Some(wanted)).await
+        check.run(Some(wanted)).await.map_err(|error| error.refused)
     }
 
     fn how_to_update(&self, target: &PullSource) -> String {

@@ -2,7 +2,9 @@
 //!
 //! Each entry is read on its own, because a Secret in Kubernetes has passed none of Pi's checks.
 
-use pi_types::docker_config::{self, Address, ImageName, Keyring, Logins, registry};
+use pi_types::docker_config::{
+    self, Address, Fingerprint, IDENTITY_TOKEN_USER, ImageName, Keyring, Logins, registry,
+};
 use pi_types::document::{Node, Text};
 use pi_types::text;
 
@@ -10,6 +12,7 @@ use pi_types::text;
 pub(crate) const AUTHS: &str = "auths";
 
 /// A user with a password or a token. It has no `Debug`, and its password is wiped on drop.
+#[derive(Clone)]
 pub(crate) struct Login {
     /// The address as the configuration spells it. It may contain a password, so print `shown`.
     pub key: Text,
@@ -78,6 +81,35 @@ impl Login {
             email: None,
         };
         Keyring::parse([docker_config::Login::write_all(&[login]).as_slice()]).unwrap_or_default()
+    }
+
+    /// The fingerprint by which a region remembers this login, if it has the address `key`.
+    pub(crate) fn fingerprint_at(&self, key: &str) -> Fingerprint {
+        let is_token = self.tokens.contains(&self.password);
+        docker_config::fingerprint(
+            key,
+            if is_token { IDENTITY_TOKEN_USER } else { &self.username },
+            &self.password,
+        )
+    }
+
+    /// The logins that `current` may have replaced, if this login still has their password in one
+    /// of the places that [`Self::has_password_of`] knows. Each has the address of `current`, and
+    /// the user of one of the two logins.
+    pub(crate) fn possible_predecessors_of(&self, current: &Login) -> Vec<Login> {
+        let with = |username: &str, password: &Text| Login {
+            username: username.to_owned(),
+            password: password.clone(),
+            tokens: Vec::new(),
+            ..current.clone()
+        };
+
+        let as_password = self.serves_registry_of(current).then(|| Text::new(self.username.clone()));
+        let passwords = [&self.password].into_iter().chain(&self.tokens).chain(&as_password);
+        let pairs = passwords.flat_map(|it| [with(&self.username, it), with(&current.username, it)]);
+        let tokens =
+            self.tokens.iter().map(|it| Login { tokens: vec![it.clone()], ..with(&self.username, it) });
+        pairs.chain(tokens).collect()
     }
 
     /// Whether both have the same user and password, at any address.

@@ -12,8 +12,8 @@ pub(crate) struct Search<'a> {
     pub current: Vec<&'a Login>,
     /// The user of the old password, if that differs from the current user.
     pub former_user: Option<&'a str>,
-    /// The login that a rotation replaces.
-    pub old: Option<&'a Login>,
+    /// The logins that a rotation replaces, or has replaced.
+    pub old: Vec<&'a Login>,
 }
 
 /// How an outdated login relates to the current one.
@@ -49,8 +49,9 @@ impl Search<'_> {
     /// How `login` is outdated. Returns `None` if it equals a current login, or if it is unrelated:
     /// it belongs to another user, is for another registry, and lacks the old password.
     pub(crate) fn judge(&self, login: &Login) -> Option<Finding> {
-        let mut users = self.current.iter().map(|it| it.username.as_str()).chain(self.former_user);
-        let has_old = |login: &Login| self.old.is_some_and(|old| login.has_password_of(old));
+        let known = self.current.iter().chain(&self.old);
+        let mut users = known.map(|it| it.username.as_str()).chain(self.former_user);
+        let has_old = |login: &Login| self.old.iter().any(|old| login.has_password_of(old));
 
         // A login with the new password can still have the old one as its token.
         if self.current.iter().any(|current| current.equals(login) && (has_old(current) || !has_old(login))) {

@@ -11,6 +11,41 @@ use crate::object::Id;
 use crate::secrets::holders::login::Login;
 use crate::secrets::holders::{self, Holder};
 
+/// A login whose password a rotation takes out of use.
+pub(super) struct OldLogin {
+    pub login: Login,
+    pub reach: Reach,
+}
+
+/// Which of the secrets that have an old login get the new one. The others are only reported.
+#[derive(Clone, Copy)]
+pub(super) enum Reach {
+    /// The named secret still has the old login.
+    All,
+    /// The secrets that an earlier run has missed: their payload was stored up to its time. A later
+    /// one may come from a thief of the old password, who must not get the new one.
+    StoredUntil(i64),
+    /// No rotation has replaced the old login, so other secrets may keep it on purpose.
+    None,
+}
+
+impl OldLogin {
+    /// Whether `login` of `holder` is replaced. No other rule lets the new password into a secret.
+    pub(super) fn is_replaced(&self, holder: &Holder, login: &Login) -> bool {
+        let is_reached = match self.reach {
+            Reach::All => true,
+            Reach::StoredUntil(time_ms) => holder.stored_ms <= time_ms,
+            Reach::None => false,
+        };
+        is_reached && self.is(login)
+    }
+
+    /// Whether `login` has the old user, password and host.
+    pub(super) fn is(&self, login: &Login) -> bool {
+        login.equals(&self.login) && login.has_host_of(&self.login.key)
+    }
+}
+
 /// The login for the named registry in each region's copy of the secret. There is at least one.
 pub(super) struct Sources<'a>(Vec<(&'a Holder, &'a Login)>);
 
@@ -28,6 +63,10 @@ impl<'a> Sources<'a> {
         Ok(Self(sources))
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&'a Holder, &'a Login)> {
+        self.0.iter().copied()
+    }
+
     /// Returns a stored login, whose username the new password gets if `--docker-username` is
     /// absent. Fails if the copies have different usernames.
     pub(super) fn with_common_user(&self) -> Result<&'a Login> {
@@ -43,7 +82,7 @@ impl<'a> Sources<'a> {
     }
 
     /// The login to replace. Returns `None` if every copy already has `new`.
-    pub(super) fn old_login(&self, new: &Login) -> Result<Option<&'a Login>> {
+    pub(super) fn old_login(&self, new: &Login) -> Result<Option<OldLogin>> {
         let (done, pending): (Vec<_>, Vec<_>) = self.0.iter().copied().partition(|(_, it)| it.equals(new));
         let Some(&(first, old)) = pending.first() else { return Ok(None) };
         let (name, region) = (&first.id.name, &first.region);
@@ -81,11 +120,11 @@ impl<'a> Sources<'a> {
                  namespaces, repeat this command with -r {region}"
             )));
         }
-        Ok(Some(old))
+        Ok(Some(OldLogin { login: old.clone(), reach: Reach::All }))
     }
 
-    /// Whether a second run would take the old login from this secret.
-    pub(super) fn depend_on(&self, holder: &Holder, old: &Login) -> bool {
-        self.0.iter().any(|(it, login)| it.region == holder.region && it.id == holder.id && login.equals(old))
+    /// Whether `holder` is a copy of the named secret that lacks `new`.
+    pub(super) fn is_pending(&self, holder: &Holder, new: &Login) -> bool {
+        self.iter().any(|(it, login)| it.region == holder.region && it.id == holder.id && !login.equals(new))
     }
 }

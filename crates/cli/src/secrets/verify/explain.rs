@@ -43,12 +43,24 @@ impl Test<'_> {
             }
             (Refused::Redirected(why) | Refused::LoginWithheld(why), _) => return why.clone(),
         };
-        format!("{}: {why}", status(code))
+        format!("{}: {why}{}", status(code), self.on_tags(refused))
+    }
+
+    /// Whether the refusal is due to the password's expiry.
+    pub(super) fn is_expiry(&self, refused: &Refused) -> bool {
+        self.expired_for.is_some() && matches!(refused, Refused::Status(401 | 403))
+    }
+
+    /// A further sentence, if the registry may have refused only the list of tags. Otherwise empty.
+    pub(super) fn on_tags(&self, refused: &Refused) -> &'static str {
+        let lists_tags = self.image.is_some_and(|image| image.version.is_none());
+        advice::on_tags(refused).filter(|_| lists_tags && !self.is_expiry(refused)).unwrap_or_default()
     }
 
     /// Explains a 400, 401 or 403 in answer to the login. The request was for `repository`, if any.
     fn refused_login(&self, code: u16, repository: Option<String>) -> String {
         let store_another = self.how_to_store("To store another password");
+        let on_lock = advice::on_lock(code);
         match (code, &self.expired_for, repository) {
             (_, Some(expired_for), _) => {
                 format!(
@@ -59,11 +71,15 @@ impl Test<'_> {
             (400, ..) => format!("the registry rejects the login. {}{store_another}", advice::BAD_LOGIN),
             (403, _, Some(repository)) => format!(
                 "the login is not allowed to pull {repository}. Check its username and password, and a \
-                 token's scopes, or grant pull access in the registry's settings"
+                 token's scopes, or grant pull access in the registry's settings{on_lock}"
+            ),
+            (_, _, Some(repository)) => format!(
+                "the registry rejects the login. Check its username and password, a token's scopes, and that \
+                 the user may pull {repository}{store_another}"
             ),
             _ => format!(
                 "the registry rejects the login. Check its username and password, and a token's \
-                 scopes{store_another}"
+                 scopes{on_lock}{store_another}"
             ),
         }
     }
@@ -84,7 +100,9 @@ fn other_status(code: u16, repository: Option<String>) -> String {
         (404, Some(repository)) => format!(
             "the image does not exist, or the login has no access to {repository}. Check the name and tag"
         ),
-        (429, _) => "the registry's rate limit was exceeded. Try again later".to_owned(),
+        (429, _) => {
+            format!("the registry's rate limit was exceeded{}. Try again later", advice::on_lock(code))
+        }
         (500.., _) => "the registry reported a server error. Try again later".to_owned(),
         _ => "the server does not appear to be a container registry. Check the address".to_owned(),
     }

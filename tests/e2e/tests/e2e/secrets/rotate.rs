@@ -2,8 +2,9 @@
 //! `--verify`. The tests of `pi-cli` cover which logins they select.
 
 use pi_dev::Role;
-use pi_e2e::{EU, Exit, Pi, Registry, TestCluster};
-use serde_json::Value;
+use pi_e2e::files::write_in;
+use pi_e2e::{EU, Exit, Pi, Registry, TestCluster, assert_has};
+use serde_json::{Value, json};
 
 const SERVER: &str = "--docker-server=127.0.0.1:1";
 const ROTATE: &str = "secret rotate db --docker-server=127.0.0.1:1 --docker-password=new-pw";
@@ -48,10 +49,13 @@ async fn after_a_failed_region_a_second_run_finishes_and_the_printed_commands_un
     cluster.stop(Role::Region, EU, 1).await.unwrap();
     let first = pi.line(ROTATE, Exit::Partial).await;
     assert!(first.contains("do not revoke the old password"), "{first}");
-    assert_eq!([password(&pi, "db").await, password(&pi, "pull -n shop").await], ["old-pw", "new-pw"]);
+    assert_eq!([password(&pi, "db").await, password(&pi, "pull -n shop").await], ["new-pw"; 2]);
+    pi.line(ROTATE, Exit::Partial).await;
 
+    // Only the returned region has the old password now, and it lacks the named secret.
     cluster.start(Role::Region, EU, 1).unwrap();
     pi.eventually_ok(&["secret", "list", "--all-regions"]).await;
+    pi.line(&format!("label secret pull team=web -n shop -r {EU} --request-timeout=2m"), Exit::Success).await;
     let second = pi.line(&format!("{ROTATE} --request-timeout=2m"), Exit::Success).await;
     assert_eq!(passwords(&pi).await, ["new-pw"; 3]);
     pi.line("secret outdated db --request-timeout=2m", Exit::Success).await;
@@ -152,7 +156,7 @@ async fn a_label_does_not_make_a_login_the_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_registry_that_refuses_the_new_password_and_not_the_old_one_stops_a_rotation() {
+async fn a_real_registry_that_refuses_only_the_new_password_stops_a_rotation() {
     let mut registry = Registry::start(&[("bob", "old-pw")]).await.unwrap();
     let server = format!("--docker-server={}", registry.address());
     let (_cluster, pi) = start("rotate-typo", &server).await;
@@ -165,8 +169,9 @@ async fn only_a_registry_that_refuses_the_new_password_and_not_the_old_one_stops
     assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
     pi.line(&rotate("new-pw --force"), Exit::Success).await;
 
-    let both_refused = pi.line(&rotate("third-pw"), Exit::Success).await;
-    assert!(both_refused.contains("the registry refuses it, and the old password too"), "{both_refused}");
+    let both_refused = pi.line(&rotate("third-pw"), Exit::Differs).await;
+    assert_eq!(passwords(&pi).await, ["third-pw"; 3]);
+    assert!(both_refused.contains("refuses the new login, and the old one too"), "{both_refused}");
 
     registry.set_password("bob", "fourth-pw").unwrap();
     let accepted = pi.line(&rotate("fourth-pw"), Exit::Success).await;
@@ -192,9 +197,99 @@ async fn a_login_that_keeps_the_old_password_gives_exit_code_7_and_other_users_a
     assert!(printed.contains("mirror.test") && !printed.contains("theirs"), "{printed}");
     assert!(printed.contains("logins of other users for this registry are unchanged: 1"), "{printed}");
 
-    // A second run no longer knows the old password.
+    for option in ["", " --fail-if-left"] {
+        assert!(
+            pi.line(&format!("{ROTATE}{option}"), Exit::Differs).await.contains("mirror.test   old password")
+        );
+    }
+
+    // Another password of the same user is not the old one.
+    pi.line("secret update mirror --docker-server=mirror.test --docker-password=own-pw", Exit::Success).await;
+    for option in ["", " --fail-if-left"] {
+        assert!(
+            pi.line(&format!("{ROTATE}{option}"), Exit::Success).await.contains("mirror.test   same user")
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_rotation_finds_the_old_password_wherever_the_first_one_did() {
+    let (cluster, pi) = start("rotate-repeated", SERVER).await;
     pi.line(ROTATE, Exit::Success).await;
-    pi.line(&format!("{ROTATE} --fail-if-left"), Exit::Differs).await;
-    pi.line("secret update mirror --docker-server=mirror.test --docker-password=new-pw", Exit::Success).await;
-    pi.line(&format!("{ROTATE} --fail-if-left"), Exit::Success).await;
+    pi.line("secret update db --purge", Exit::Success).await;
+
+    for auths in [
+        json!({"mirror.test": {"username": "oauth2", "password": "old-pw"}}),
+        json!({"mirror.test": {"identitytoken": "old-pw"}}),
+        json!({"127.0.0.1:1": {"username": "bob", "password": "new-pw", "identitytoken": "old-pw"}}),
+        json!({"127.0.0.1:1": {"username": "old-pw", "password": "x-oauth-basic"}}),
+    ] {
+        let file = write_in(cluster.dir(), "left.json", json!({"auths": auths}).to_string());
+        pi.line(&format!("secret create left -r {EU} --from-file={file}"), Exit::Success).await;
+        assert!(pi.line(ROTATE, Exit::Differs).await.contains("   old password"), "{auths}");
+        pi.line(&format!("secret delete left -r {EU}"), Exit::Success).await;
+    }
+    pi.line(ROTATE, Exit::Success).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_rotation_gives_the_new_password_to_no_login_that_was_stored_later() {
+    let (_cluster, pi) = start("rotate-later", SERVER).await;
+    pi.line(&format!("{ROTATE} -r us-central1"), Exit::Success).await;
+    let stolen = format!("{SERVER} --docker-username=bob --docker-password=old-pw");
+    pi.line(&format!("secret create planted {stolen}"), Exit::Success).await;
+
+    assert!(pi.line(ROTATE, Exit::Differs).await.contains("planted"));
+    assert_eq!(passwords(&pi).await, ["new-pw"; 3]);
+    assert_eq!(password(&pi, "planted").await, "old-pw");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_rotation_trusts_no_earlier_login_that_only_one_region_remembers() {
+    let (_cluster, pi) = start("rotate-disagree", SERVER).await;
+    let login = |password: &str| format!("{SERVER} --docker-username=bob --docker-password={password}");
+    for line in [
+        format!("secret create db -r {EU} {}", login("guessed-pw")),
+        format!("secret rotate db -r {EU} {}", login("old-pw")),
+        format!("secret create planted {}", login("guessed-pw")),
+    ] {
+        pi.line(&line, Exit::Success).await;
+    }
+    // The guess is replaced again, now later than the planted secret was stored.
+    pi.line(&format!("secret update db -r {EU} {} --force", login("guessed-pw")), Exit::Success).await;
+    pi.line(&format!("secret rotate db -r {EU} {} --force", login("old-pw")), Exit::Success).await;
+
+    pi.line(ROTATE, Exit::Success).await;
+    pi.line(ROTATE, Exit::Differs).await;
+    assert_eq!(password(&pi, "planted").await, "guessed-pw");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_after_an_update_of_the_named_secret_only_reports_the_others() {
+    let (_cluster, pi) = start("rotate-updated", SERVER).await;
+    pi.line(&format!("secret update db {SERVER} --docker-password=new-pw"), Exit::Success).await;
+
+    pi.line(ROTATE, Exit::Differs).await;
+    assert_eq!(passwords(&pi).await, ["new-pw", "old-pw", "old-pw"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_to_a_replaced_login_changes_nothing_without_force() {
+    let (_cluster, pi) = start("rotate-replaced", SERVER).await;
+    pi.line(ROTATE, Exit::Success).await;
+    // This secret has never had the old password, so its region would accept that.
+    let login = format!("{SERVER} --docker-username=bob --docker-password=new-pw");
+    pi.line(&format!("secret create added {login}"), Exit::Success).await;
+
+    for named in ["db", "added"] {
+        let back = format!("secret rotate {named} {SERVER} --docker-password=old-pw");
+        let refused = pi.line(&back, Exit::Error).await;
+        assert_has(&refused, &["shop: secret/pull", "Nothing was changed", "add --force"]);
+        assert!(!refused.contains("repeat"), "{refused}");
+        assert_eq!(passwords(&pi).await, ["new-pw"; 3]);
+        assert_eq!(password(&pi, "added").await, "new-pw");
+    }
+
+    pi.line(&format!("secret rotate db {SERVER} --docker-password=old-pw --force"), Exit::Success).await;
+    assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
 }

@@ -407,12 +407,11 @@ async fn the_advice_about_a_token_server_works_when_it_is_followed() {
         tester.test(&registry, RIGHT, &options, code).await
     };
 
-    let refused = test("", Exit::Error).await;
+    let refused = test(" --token-servers=localhost:1", Exit::Error).await;
     let arguments = refused.split('`').find_map(|part| part.strip_prefix("curl ")).unwrap();
     let curl = tokio::process::Command::new("curl").env_clear().args(arguments.split(' ')).output().await;
     assert_has(&String::from_utf8(curl.unwrap().stdout).unwrap(), &[&format!("realm=\"http://{realm}/")]);
 
-    test(" --token-servers=localhost:1", Exit::Error).await;
     assert!(tokens.requests().is_empty());
     for allowed in [realm.as_str(), "LocalHost"] {
         test(&format!(" --token-servers={allowed}"), Exit::Success).await;

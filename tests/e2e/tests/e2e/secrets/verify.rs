@@ -1,7 +1,5 @@
 //! `pi secret verify` against a real registry, and how `pi` and metrics report credential expiry.
 
-use std::time::Duration;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use pi_dev::Role;
@@ -104,7 +102,7 @@ async fn each_registry_of_a_secret_has_its_own_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_server_on_another_host_gets_a_login_only_if_allowed() {
+async fn a_token_server_on_another_host_gets_the_login_unless_a_list_leaves_it_out() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("verify")).await.unwrap();
     let password = format!("{}token", canary::PASSWORD);
@@ -120,12 +118,14 @@ async fn a_token_server_on_another_host_gets_a_login_only_if_allowed() {
     store(&pi, "regcred", &[(&address, &password)]).await;
     let insecure = format!("--insecure-registries={address}");
     let verify = ["secret", "verify", "regcred", "-r", US, &insecure];
-    let refused = pi.ends(&verify, Exit::Error).await.err;
+    let refused = pi.ends(&[&verify[..], &["--token-servers=127.0.0.9"]].concat(), Exit::Error).await.err;
     assert!(refused.contains("is on a different host") && refused.contains("--token-servers"), "{refused}");
     assert_eq!(tokens.requests().len(), 0);
-    let works = pi.ok(&[&verify[..], &["--token-servers=localhost"]].concat()).await;
-    assert_eq!(works.out, format!("{address}: the login works\n"));
-    assert_eq!(tokens.requests().len(), 1);
+    for list in [&[][..], &["--token-servers=localhost"]] {
+        let works = pi.ok(&[&verify[..], list].concat()).await;
+        assert_eq!(works.out, format!("{address}: the login works\n"));
+    }
+    assert_eq!(tokens.requests().len(), 2);
     let login = format!("Basic {}", STANDARD.encode(format!("bob:{password}")));
     assert_eq!(tokens.requests()[0].header("authorization"), login);
     let plain = pi.ends(&verify[..5], Exit::Error).await.err;
@@ -224,21 +224,15 @@ async fn a_refused_image_is_not_blamed_on_the_address_or_the_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_check_without_the_image_does_not_hide_a_wrong_password() {
+async fn a_token_for_any_password_does_not_hide_a_wrong_one() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("hidden")).await.unwrap();
     let lenient = Server::start(private_registry).await.address;
-    let hanging = Server::start(|address, request| match request.path.as_str() {
-        "/v2/" => Answer::status(401).after(Duration::from_secs(3_600)),
-        _ => private_registry(address, request),
-    });
-    let hanging = hanging.await.address;
 
     for (name, address, password, expected) in [
-        ("wrong", &lenient, "wrong", "some registries then accept any password"),
+        ("wrong", &lenient, "wrong", "some do so for any password"),
         ("advice", &lenient, "wrong", "Check the password, "),
         ("expired", &lenient, &token(-60), "401 Unauthorized: the password expired"),
-        ("slow", &hanging, "wrong", "401 Unauthorized: the registry rejects the login"),
     ] {
         store(&pi, name, &[(address, password)]).await;
         let line = format!("secret verify {name} --insecure-registries={address} --image={address}/app:1");
