@@ -113,15 +113,16 @@ async fn after_the_guide_every_holder_pulls_without_the_old_password() {
     // Windows tools save a file with a byte-order mark.
     shell.must_run(r"printf '\xef\xbb\xbfnew-password\r\n' >new-password");
     shell.must_run(READER);
-    for step in page::steps(&part("## 2.", "## Be warned")) {
-        follow_and_act(&step, &mut shell);
+    let [rotate, verify] = &page::steps(&part("# Rotate", "## Options"))[..] else { panic!("two steps") };
+    let searches = page::steps(&part("## Find what is left", "## Undo"));
+    for step in [rotate].into_iter().chain(&searches).chain([verify]) {
+        follow_and_act(step, &mut shell);
     }
+    shell.must_run(&as_new_user(&rotate.commands));
 
     registry.remove_user("bob").unwrap();
     assert_all_pull(&mut shell);
-    for step in page::steps(&part("## 5.", "## Undo")) {
-        shell.must_run(&step.commands);
-    }
+    shell.must_run(&verify.commands);
     assert_personal_login_is_not_stored(&mut shell);
     shell.must_run("pi secret get carol-logins --reveal -r us-central1 | grep -q her-password");
     shell.must_run("copy mixed regcred | grep -q dave");
