@@ -159,6 +159,10 @@ pub(crate) enum Command {
     /// Runs until stopped, and copies each change to Kubernetes within a second. Unrelated
     /// Kubernetes secrets are not modified. To run it in the cluster, use the Helm chart
     /// /usr/share/pi-secrets/helm/pi-sync.
+    ///
+    /// With several regions (-r FIRST,SECOND), only the first creates and deletes copies. A login
+    /// in a copy follows a later region if `pi secret rotate` has replaced it there, or if the
+    /// first region is down and the later one has a fresher token.
     Sync(SyncArgs),
     /// Print a shell completion script
     ///

@@ -6,6 +6,7 @@
 mod cache;
 mod events;
 mod former;
+mod later;
 mod observe;
 mod queue;
 mod reconcile;
@@ -14,20 +15,25 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use k8s_openapi::api::core::v1::Secret;
+
 use self::cache::Cache;
 use self::events::Events;
 use self::queue::{Key, Kind, Queue};
 use crate::Options;
 use crate::kubernetes::Cluster;
-use crate::plan::Identity;
+use crate::plan::{Identity, Observed, Payloads};
 use crate::region::{ALL_NAMESPACES, Changes, PiNamespace, Region};
+use crate::regions::Regions;
 use crate::report::Report;
 
 pub(crate) struct Controller<'a> {
     options: &'a Options,
     /// The label selector for namespaces, in its canonical form.
     selector: Option<String>,
+    /// The first region, which owns the copies.
     region: &'a Region<'a>,
+    later: &'a [Region<'a>],
     cluster: &'a Cluster,
     report: &'a Report<'a>,
     /// The mark on the copies of a sync that watches all namespaces. See `former`.
@@ -35,6 +41,7 @@ pub(crate) struct Controller<'a> {
     /// False until the sync has asked for its identity. It writes nothing before that.
     has_asked_identity: Cell<bool>,
     cache: RefCell<Cache>,
+    payloads: RefCell<Payloads>,
     queue: Queue,
     events: Events,
 }
@@ -43,23 +50,25 @@ impl<'a> Controller<'a> {
     /// Runs the watches of both sides and the queue. Never returns.
     pub(crate) async fn run(
         options: &'a Options,
-        region: &'a Region<'a>,
+        regions: &'a Regions<'a>,
         cluster: &'a Cluster,
         report: &'a Report<'a>,
     ) {
         let selector =
             options.selector.as_ref().filter(|selector| !selector.is_everything()).map(ToString::to_string);
         let (queue, requests) = Queue::new();
-        let (identity, has_asked_identity, cache, events) = Default::default();
+        let (identity, has_asked_identity, cache, payloads, events) = Default::default();
         let this = Controller {
             options,
             selector,
-            region,
+            region: &regions.first,
+            later: &regions.later,
             cluster,
             report,
             identity,
             has_asked_identity,
             cache,
+            payloads,
             queue,
             events,
         };
@@ -67,13 +76,17 @@ impl<'a> Controller<'a> {
         let on_change = |changes: &Changes<'_>| this.sources_changed(changes);
         let work = async |key: Key| this.work_on(&key).await;
         tokio::join!(
-            region.follow(&on_change),
+            regions.follow(&on_change),
             cluster.follow_credential(report),
             this.follow_identity(),
             this.observe(),
             this.send_events(),
             this.queue.run(requests, work),
         );
+    }
+
+    fn observed(&self, secret: Secret) -> Observed {
+        self.payloads.borrow_mut().observe(secret)
     }
 
     /// Whether one watch covers all namespaces, which needs a ClusterRoleBinding.

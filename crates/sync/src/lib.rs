@@ -1,19 +1,25 @@
-//! `pi sync`: a Kubernetes controller that keeps image pull secrets equal to those of a region.
+//! `pi sync`: a Kubernetes controller that keeps image pull secrets equal to those in Pi.
 //!
-//! `region` reads Pi, and `kubernetes` watches and writes the cluster. `controller` queues every
+//! `regions` reads Pi, and `kubernetes` watches and writes the cluster. `controller` queues every
 //! Secret and service account that a change on either side may affect, and `plan` decides what each
 //! needs. Everything runs in one task, so the state needs no locks.
 //!
 //! A *secret* is in Pi, and a *Secret* in Kubernetes. A *copy* is a Secret that a sync has written,
-//! and its *original* is the secret that it came from.
+//! and its *original* is the secret that it came from. The *first region* of the sync's list has
+//! the originals. A copy can *borrow* a login from a *later region* (`plan/follow.rs`).
 //!
-//! - **Invariant:** a write uses a linearizable read of Pi that began after the object was last
-//!   seen, and is conditional on the object's resource version. The object therefore cannot hold
-//!   anything newer, however many syncs run and whichever of them are cut off. So no sync can undo
-//!   the work of another.
-//! - **Invariant:** a Secret with the labels of another cluster, region, tenant or namespace is
-//!   never changed. The exception is this sync's own copy for a rule that it no longer has, which
-//!   is deleted.
+//! - **Invariant:** only the first region creates, adopts and deletes copies, and decides their
+//!   metadata and their registries. A later region only replaces a login for the same registry.
+//! - **Invariant:** every write is conditional on the object's resource version. What it takes from
+//!   the first region comes from a linearizable read that began after the object was last seen. It
+//!   borrows a login only for a change that is newer than the time that the copy records, and keeps
+//!   a borrowed login unless a region shows a reason to replace it. So no sync can undo the work of
+//!   another, however many run, and whichever regions each of them lists or reaches.
+//! - **Invariant:** a decision depends only on the regions and on the copy, so a restart changes no
+//!   login. The copy records regions and times, and never a password's hash.
+//! - **Invariant:** a Secret with the labels of another cluster, first region, tenant or namespace
+//!   is never changed. The exception is this sync's own copy for a rule that it no longer has,
+//!   which is deleted.
 //! - **Invariant:** a copy is deleted only if the Raft group that answers has or had its secret.
 //! - **Invariant:** no output, metric or Event contains a payload, a token or a proxy's login.
 
@@ -25,6 +31,7 @@ mod kubernetes;
 mod metrics;
 mod plan;
 mod region;
+mod regions;
 mod report;
 mod rules;
 
@@ -43,7 +50,7 @@ use crate::controller::Controller;
 pub use crate::kubernetes::Cluster;
 use crate::metrics::Metrics;
 pub use crate::plan::{NAMESPACE as SOURCE_LABEL, is_ownership_key, is_replication_offer};
-use crate::region::Region;
+use crate::regions::Regions;
 use crate::report::Report;
 pub use crate::rules::{InvalidRule, Rule, Rules};
 
@@ -85,30 +92,31 @@ pub enum Error {
     /// A file, a credential or an address cannot be used.
     #[error("{0}")]
     Setup(String),
-    /// Pi refused the credential.
+    /// The first region refused the credential.
     #[error(transparent)]
     Pi(#[from] pi_client::Error),
 }
 
-/// Runs until the future is dropped, which is safe at any time. Waits for a region that is down.
+/// Runs until the future is dropped, which is safe at any time. Waits while all regions are down.
+/// The first of `regions` owns the copies.
 pub async fn run(
     options: &Options,
-    region: &RegionName,
+    regions: &[RegionName],
     cluster: &Cluster,
     frontend: &dyn Frontend,
 ) -> Result<(), Error> {
-    let metrics = Arc::new(Metrics::new());
+    let metrics = Arc::new(Metrics::new(regions));
     let listener = listen(options.monitor).await?;
     let report = Report::new(frontend, &metrics);
 
     let sync = async {
-        let region = Region::connect(region, options.rules.sources(), &report).await?;
+        let regions = Regions::connect(regions, &options.rules.sources(), &report).await?;
         // Without health checks, a supervisor learns of a refused credential only by an exit.
         let may_give_up = options.monitor.is_none();
         tokio::select! {
             biased;
-            refused = region.follow_configuration(may_give_up) => Err(Error::Pi(refused)),
-            () = Controller::run(options, &region, cluster, &report) => Ok(()),
+            refused = regions.follow_configuration(may_give_up) => Err(Error::Pi(refused)),
+            () = Controller::run(options, &regions, cluster, &report) => Ok(()),
         }
     };
     tokio::select! {

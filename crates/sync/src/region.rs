@@ -1,4 +1,4 @@
-//! The sync's connection to its region: its login, the watch, and reloading a replaced credential.
+//! The sync's connection to one region: its login, the watch, and reloading a replaced credential.
 //!
 //! The watch only signals that something changed. `reader` then reads the secrets, so nothing
 //! depends on resuming a watch, or on the order of revisions across a restore.
@@ -17,14 +17,13 @@ use pi_client::regions::GetRegionRequest;
 use pi_client::secrets::watch_response::Kind;
 use pi_client::secrets::{AccessRequest, ListRequest, Secret, WatchRequest, WatchResponse};
 use pi_client::{CallOptions, Client, Watch, explain, reason};
-use pi_types::RegionName;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use self::namespace::PiNamespace;
+pub(crate) use self::namespace::{PiNamespace, Reach};
 pub(crate) use self::reader::Changes;
 use self::reader::Reader;
-pub(crate) use self::source::View;
+pub(crate) use self::source::{Listed, Replaced, View};
 use crate::Error;
 use crate::fault::delays;
 use crate::plan::Owner;
@@ -40,48 +39,60 @@ const RELOAD_EVERY: Duration = Duration::from_secs(5);
 /// How long a sync whose credential is refused looks for a new one before it gives up.
 const REFUSED_MAX: Duration = Duration::from_secs(10);
 
+/// Whether the sync lists further regions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Company {
+    Alone,
+    /// Requests do not wait for a region that is down, and an outage counts as a change.
+    OneOfSeveral,
+}
+
 pub(crate) struct Region<'a> {
-    /// The cluster, region and tenant of the credential at the start.
+    /// This region, and the cluster and tenant of the credential at the start.
     pub owner: Owner,
+    company: Company,
     /// One reader for each namespace that is read, or for [`ALL_NAMESPACES`].
     readers: BTreeMap<String, Reader>,
     client: watch::Sender<Client>,
+    /// Whether the region has confirmed `owner`. No secret is read before that.
+    is_signed_in: watch::Sender<bool>,
     /// Asks for the configuration to be read again.
     reload: Notify,
     /// What is failing: the watch (`None`), or the reader of this namespace.
     broken: RefCell<BTreeSet<Option<String>>>,
+    /// Signals a new entry in `broken`.
+    broke: Notify,
     report: &'a Report<'a>,
 }
 
 impl<'a> Region<'a> {
-    /// Waits until the region answers. Fails if it refuses the credential.
-    pub(crate) async fn connect(
-        name: &RegionName,
-        namespaces: BTreeSet<&str>,
+    /// A region in which the sync has not [signed in](Self::signed_in) yet.
+    pub(crate) fn new(
+        owner: Owner,
+        company: Company,
+        client: Client,
+        namespaces: &BTreeSet<&str>,
         report: &'a Report<'a>,
-    ) -> Result<Region<'a>, Error> {
-        let mut delays = delays();
-        let mut is_first = true;
-        let (client, owner) = loop {
-            match sign_in(name.as_str(), &namespaces, report).await {
-                Ok(signed_in) => break signed_in,
-                Err(Error::Pi(error)) if is_temporary(&error) => {
-                    if std::mem::take(&mut is_first) {
-                        report.note(name.as_str(), &no_connection(&describe(&error)));
-                    }
-                    sleep(delays.next_delay()).await;
-                }
-                Err(error) => return Err(error),
-            }
-        };
-
-        report.metrics.region_connected.set(1);
-        let readers = namespaces.into_iter().map(|scope| (scope.to_owned(), Reader::new(scope))).collect();
-        let client = watch::Sender::new(client);
-        Ok(Region { owner, readers, client, reload: Notify::new(), broken: RefCell::default(), report })
+    ) -> Region<'a> {
+        Region {
+            owner,
+            company,
+            readers: namespaces.iter().map(|&scope| (scope.to_owned(), Reader::new(scope))).collect(),
+            client: watch::Sender::new(client),
+            is_signed_in: watch::Sender::new(false),
+            reload: Notify::new(),
+            broken: RefCell::default(),
+            broke: Notify::new(),
+            report,
+        }
     }
 
-    /// `None` unless the namespace, or [`ALL_NAMESPACES`], was passed to [`Region::connect`].
+    pub(crate) fn signed_in(&self) {
+        self.is_signed_in.send_replace(true);
+        self.report.metrics.set_connected(&self.owner.region, !self.is_broken());
+    }
+
+    /// `None` unless the namespace, or [`ALL_NAMESPACES`], was passed to [`Region::new`].
     pub(crate) fn source<'s>(&'s self, namespace: &'s str) -> Option<PiNamespace<'s>> {
         let reader = self.readers.get(namespace).or_else(|| self.readers.get(ALL_NAMESPACES))?;
         Some(PiNamespace { namespace, reader })
@@ -117,8 +128,20 @@ impl<'a> Region<'a> {
 
     /// Keeps the listings of the secrets current, and passes changes to `changed`. Never returns.
     pub(crate) async fn follow(&self, changed: &dyn Fn(&Changes<'_>)) {
-        let readers = join_all(self.readers.values().map(|reader| reader.follow(self, changed)));
-        tokio::join!(readers, self.follow_watch());
+        let read = async {
+            _ = self.is_signed_in.subscribe().wait_for(|it| *it).await.is_ok();
+            let readers = join_all(self.readers.values().map(|reader| reader.follow(self, changed)));
+            tokio::join!(readers, self.follow_watch());
+        };
+        let report_outages = async {
+            loop {
+                self.broke.notified().await;
+                if self.company == Company::OneOfSeveral {
+                    changed(&Changes::Unknown(ALL_NAMESPACES));
+                }
+            }
+        };
+        tokio::join!(read, report_outages);
     }
 
     /// Marks a namespace's listing as outdated, so that it is read again before the next write.
@@ -181,8 +204,8 @@ impl<'a> Region<'a> {
         }
     }
 
-    /// Reads the configuration again after a failure, which a replaced credential may solve.
-    /// Returns only if `may_give_up`, when Pi keeps refusing the configured credential.
+    /// Signs in if that is still to do, and again after a failure, which a replaced credential may
+    /// solve. Returns only if `may_give_up`, when the region keeps refusing the credential.
     pub(crate) async fn follow_configuration(&self, may_give_up: bool) -> pi_client::Error {
         let namespaces = self.readers.keys().map(String::as_str).collect();
         let mut reported = None;
@@ -190,13 +213,25 @@ impl<'a> Region<'a> {
         loop {
             // Refusals count as continuous only if every reload since the first was refused too.
             let earlier_refusal = refused_since.take();
-            if earlier_refusal.is_none() {
+            let is_signed_in = *self.is_signed_in.borrow();
+            if earlier_refusal.is_none() && is_signed_in {
                 self.reload.notified().await;
             }
 
-            let problem = match sign_in(&self.owner.region, &namespaces, self.report).await {
+            let answer = sign_in(&self.owner.region, self.company, &namespaces, self.report).await;
+            if !is_signed_in {
+                match &answer {
+                    Ok((_, owner)) if *owner == self.owner => {}
+                    Ok((_, other)) => self.failed(None, &format!("the credential is for {other}")),
+                    Err(Error::Pi(error)) => self.failed(None, &describe(error)),
+                    Err(error) => self.failed(None, &error.to_string()),
+                }
+            }
+
+            let problem = match answer {
                 Ok((client, owner)) if owner == self.owner => {
                     self.client.send_replace(client);
+                    self.signed_in();
                     None
                 }
                 Ok((_, other)) => Some(format!(
@@ -204,7 +239,11 @@ impl<'a> Region<'a> {
                      pi sync to use the new credential",
                     self.owner
                 )),
-                Err(Error::Pi(error)) if is_temporary(&error) => None,
+                Err(Error::Pi(error))
+                    if is_temporary(&error) || error.reason() == Some(reason::UNKNOWN_REGION) =>
+                {
+                    None
+                }
                 // If the reloaded credential is refused, give up only if the old one no longer
                 // works either.
                 Err(Error::Pi(error)) if may_give_up && is_refusal(&error) && self.is_broken() => {
@@ -235,19 +274,24 @@ impl<'a> Region<'a> {
     }
 
     fn failed(&self, scope: Option<&str>, cause: &str) {
-        let mut broken = self.broken.borrow_mut();
-        if broken.is_empty() {
-            self.report.metrics.region_connected.set(0);
+        if !self.is_broken() {
             self.report.note(&self.owner.region, &no_connection(cause));
         }
-        broken.insert(scope.map(str::to_owned));
+        self.mark_broken(scope);
         self.reload.notify_one();
+    }
+
+    pub(crate) fn mark_broken(&self, scope: Option<&str>) {
+        self.report.metrics.set_connected(&self.owner.region, false);
+        if self.broken.borrow_mut().insert(scope.map(str::to_owned)) {
+            self.broke.notify_one();
+        }
     }
 
     fn recovered(&self, scope: Option<&str>) {
         let mut broken = self.broken.borrow_mut();
         if broken.remove(&scope.map(str::to_owned)) && broken.is_empty() {
-            self.report.metrics.region_connected.set(1);
+            self.report.metrics.set_connected(&self.owner.region, true);
             self.report.note(&self.owner.region, "reconnected");
         }
     }
@@ -262,8 +306,9 @@ async fn next_event(watch: &mut Watch) -> Result<WatchResponse, String> {
 }
 
 /// Builds a client from the current configuration, and checks that it may list the secrets.
-async fn sign_in(
+pub(crate) async fn sign_in(
     region: &str,
+    company: Company,
     namespaces: &BTreeSet<&str>,
     report: &Report<'_>,
 ) -> Result<(Client, Owner), Error> {
@@ -273,6 +318,7 @@ async fn sign_in(
     client.wait_for_lookups(&settings).await;
     let cluster = client.discover(&settings, settings.read_timeout()).await?.unwrap_or_default().cluster;
     let client = client.with_credential(settings.credential(&cluster).map_err(unusable)?);
+    let client = if company == Company::Alone { client } else { client.without_waiting_for_regions() };
 
     let request = GetRegionRequest { region: region.to_owned(), ..GetRegionRequest::default() };
     let answer = client.get_region(request, CallOptions::default()).await?;
@@ -314,7 +360,7 @@ async fn first_secret(
     Ok(client.list(request, CallOptions::default()).await?.secrets.pop())
 }
 
-fn is_temporary(error: &pi_client::Error) -> bool {
+pub(crate) fn is_temporary(error: &pi_client::Error) -> bool {
     error.retryable() || matches!(error.reason(), Some(reason::OVERLOADED | reason::RATE_LIMITED))
 }
 
@@ -322,10 +368,10 @@ fn is_refusal(error: &pi_client::Error) -> bool {
     matches!(error.reason(), Some(reason::UNAUTHENTICATED | reason::PERMISSION_DENIED))
 }
 
-fn describe(error: &pi_client::Error) -> String {
+pub(crate) fn describe(error: &pi_client::Error) -> String {
     explain::text(error, None)
 }
 
-fn no_connection(cause: &str) -> String {
+pub(crate) fn no_connection(cause: &str) -> String {
     format!("not connected ({cause}); retrying")
 }

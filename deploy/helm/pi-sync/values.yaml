@@ -37,11 +37,12 @@ credential:
 
 # Required with an audience. Otherwise these replace the settings of the credential's file.
 connection:
-  # The gateways, as HOST:PORT, separated by commas.
+  # A gateway as HOST:PORT, or a list of them.
   server: ""
   # The cluster's CA certificate, as PEM.
   ca: ""
-  # The region that the sync copies from.
+  # The region that the sync copies from, or a list such as [us-central1, eu-west1]. The first one
+  # owns the copies, and must stay first. The later ones supply rotated logins and fresh tokens.
   region: ""
 
 admission:

@@ -92,24 +92,26 @@ pub(crate) async fn sync(
     };
 
     let cluster = cluster.await?;
-    let region = only_region(cx).await?;
+    let regions = listed_regions(cx).await?;
 
     let (output_failed, mut failure) = mpsc::channel(1);
     let console = Console { cx, output_failed };
     tokio::select! {
-        ended = pi_sync::run(&options, &region, &cluster, &console) => Ok(ended?),
+        ended = pi_sync::run(&options, &regions, &cluster, &console) => Ok(ended?),
         Some(failure) = failure.recv() => Err(failure),
     }
 }
 
-/// The one region to sync. Asks the gateway only if the settings name no single region.
-async fn only_region(cx: &Context) -> Result<RegionName> {
-    if let Regions::One(region) = config::complete_settings(Side::Tenant, cx)?.regions()? {
-        return Ok(region.clone());
+/// The regions to sync, in the user's order. Asks the gateway only for `--all-regions`.
+async fn listed_regions(cx: &Context) -> Result<Vec<RegionName>> {
+    match config::complete_settings(Side::Tenant, cx)?.regions()? {
+        Regions::One(region) => return Ok(vec![region.clone()]),
+        Regions::Several(regions) => return Ok(regions.clone()),
+        Regions::All => {}
     }
-    let several = "`pi sync` supports only one region, because secrets from different regions could have \
-         the same name. Specify one region with -r";
-    Session::open(cx).await?.targets.only(several).cloned()
+    let unordered = "`pi sync` needs its regions in order, because the first one owns the copies. List \
+         them with -r FIRST,SECOND instead of --all-regions";
+    Ok(vec![Session::open(cx).await?.targets.only(unordered)?.clone()])
 }
 
 struct Console<'a> {

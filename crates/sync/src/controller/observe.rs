@@ -52,7 +52,7 @@ impl Observer<'_> {
         let feed = Feed {
             api: &|| Api::<Namespace>::all(cluster.client()),
             selection: watcher::Config { label_selector: selector.clone(), ..watcher::Config::default() },
-            reduce: |namespace| namespace.metadata.deletion_timestamp.is_none(),
+            reduce: &|namespace| namespace.metadata.deletion_timestamp.is_none(),
         };
 
         // If all namespaces are given by name and the watch is forbidden, assume they exist.
@@ -152,7 +152,7 @@ impl Observer<'_> {
         let feed = Feed {
             api: &|| cluster.api::<Secret>(scope),
             selection: watcher::Config::default().fields(&format!("type={SECRET_TYPE}")),
-            reduce: Observed::from,
+            reduce: &|secret| self.controller.observed(secret),
         };
         let listed = Notify::new();
         let secrets = feed.follow(cluster, |update| {
@@ -231,7 +231,7 @@ impl Observer<'_> {
             api: &|| cluster.api::<ServiceAccount>(scope),
             // A role with `resourceNames` allows a watch only with this selector.
             selection: watcher::Config::default().fields(&format!("metadata.name={name}")),
-            reduce: Account::from,
+            reduce: &Account::from,
         };
         feed.follow(cluster, |update| self.account_changed(scope, name, update)).await;
     }

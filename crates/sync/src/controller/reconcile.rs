@@ -3,6 +3,8 @@
 //! A *view* is one listing of the secrets in Pi, a *copy* the Kubernetes Secret for one of them.
 //! The latest view shows whether a write is needed at all. If so, the write is planned again from a
 //! view that was read after the object last changed, so that older data never replaces newer.
+//!
+//! The views are those of the first region. While that is down, a copy can only borrow logins.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,10 +13,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Controller;
+use super::later::Chosen;
 use super::queue::{Key, Kind, Trigger};
 use crate::fault::Fault;
 use crate::plan::{Account, Identity, Observed, Original, Plan, Step, Write};
-use crate::region::{PiNamespace, View};
+use crate::region::{PiNamespace, Reach, View};
 
 /// The interval for polling a Secret of another type that has the name which a copy needs.
 const POLL_IN_THE_WAY_EVERY: Duration = Duration::from_secs(10);
@@ -24,14 +27,15 @@ enum Outcome {
     Done,
     /// Pi or Kubernetes has not been read yet. The object is queued again when it has.
     Waiting,
-    /// The copy's name is taken by a Secret that the sync may not change. Has reason and remedy.
+    /// The sync may not change the Secret, although it may be outdated. Has reason and remedy.
     InTheWay(String),
 }
 
 /// A change that the plan asks for.
 enum Change {
     None(Outcome),
-    Write(Write, Rc<Original>),
+    /// Also has the result of the work, if the write succeeds.
+    Write(Write, Rc<Original>, Result<Outcome, Fault>),
     Delete(Rc<Observed>),
 }
 
@@ -85,6 +89,14 @@ impl<'a> Controller<'a> {
 
     /// Removes what former rules have left, and then follows the present rule.
     async fn run_jobs(&'a self, key: &Key, trigger: Trigger) -> Result<Outcome, Fault> {
+        // This needs no identity, which only the first region could report.
+        if key.kind == Kind::Secret
+            && !self.later.is_empty()
+            && let Some(job) = self.job(key, trigger)
+            && matches!(job.source.reach(self.region), Reach::Down)
+        {
+            return job.run().await;
+        }
         if !self.has_asked_identity.get() {
             return Ok(Outcome::Waiting);
         }
@@ -194,11 +206,14 @@ impl Job<'_> {
         if !is_listed {
             return Ok(Outcome::Waiting);
         }
-        let Some(latest) = self.source.latest() else { return Ok(Outcome::Waiting) };
 
-        let outcome = match kind {
-            Kind::Secret => self.reconcile_secret(&latest).await,
-            Kind::Account => self.reconcile_account(&latest).await.inspect(|_| self.forget_unnamed_copies()),
+        let outcome = match (kind, self.source.reach(self.controller.region)) {
+            (Kind::Secret, Reach::Up(latest)) => self.reconcile_secret(&latest).await,
+            (Kind::Secret, Reach::Down) if !self.controller.later.is_empty() => self.borrow_logins().await,
+            (Kind::Account, Reach::Up(latest)) => {
+                self.reconcile_account(&latest).await.inspect(|_| self.forget_unnamed_copies())
+            }
+            (_, Reach::Down | Reach::Unread) => Ok(Outcome::Waiting),
         };
         if outcome.as_ref().is_err_and(Fault::is_conflict) {
             self.read_again().await?;
@@ -227,19 +242,48 @@ impl Job<'_> {
 
         let Some(view) = self.source.confirmed(self.trigger.at).await else { return Ok(Outcome::Waiting) };
         match self.change(&view, observed.as_ref()).await? {
-            Change::None(outcome) => return Ok(outcome),
-            Change::Write(write, original) => {
-                self.write(&self.plan(&view), write, &original, observed).await?
+            Change::None(outcome) => Ok(outcome),
+            Change::Write(write, original, result) => {
+                self.write(&self.plan(&view), write, &original, observed).await.and(result)
             }
-            Change::Delete(observed) => self.delete(&observed).await?,
+            Change::Delete(observed) => self.delete(&observed).await.map(|()| Outcome::Done),
         }
-        Ok(Outcome::Done)
+    }
+
+    /// Gives a copy the newer logins of the later regions, while the first region is down.
+    async fn borrow_logins(&self) -> Result<Outcome, Fault> {
+        let Controller { cache, cluster, queue, report, .. } = self.controller;
+        let Key { namespace, name, .. } = self.key;
+        let nothing = View::default();
+        let plan = self.plan(&nothing);
+        let copy = cache.borrow().secrets.get(namespace, name);
+        let Some(copy) = copy.filter(|it| plan.may_borrow(it)) else { return Ok(Outcome::Waiting) };
+        let Some(Chosen { choice, fault }) = self.controller.choose(&plan, name, None, Some(&copy)).await
+        else {
+            return Ok(Outcome::Waiting);
+        };
+
+        match plan.borrowing_patch(&choice.original, &copy) {
+            Err(text) => return Ok(Outcome::InTheWay(text)),
+            // A warning from before the outage still holds, so only a failure counts as resolved.
+            Ok(None) if fault.is_none() && queue.failures(self.key) == 0 => return Ok(Outcome::Waiting),
+            Ok(None) => {}
+            Ok(Some(patch)) => {
+                queue.count_write(self.key)?;
+                let written = cluster.patch_secret(namespace, name, patch).await;
+                let written = written.map_err(|fault| without_password(fault, &choice.original))?;
+                report.wrote(&self.key.subject(), &choice.original.origins.describe(Write::Update.verb()));
+                self.remember(Some(self.controller.observed(written)));
+            }
+        }
+        fault.map_or(Ok(Outcome::Done), Err)
     }
 
     /// Whether a Secret of another type has been removed or replaced. It is then queued again.
     async fn is_gone(&self) -> Result<bool, Fault> {
         let Key { namespace, name, .. } = self.key;
-        let observed = self.controller.cluster.secret(namespace, name).await?.map(Observed::from);
+        let observed =
+            self.controller.cluster.secret(namespace, name).await?.map(|it| self.controller.observed(it));
         let is_gone = observed.as_ref().is_none_or(|secret| secret.is_pull_secret);
         if is_gone {
             self.remember(observed);
@@ -254,13 +298,24 @@ impl Job<'_> {
         let plan = self.plan(view);
         let is_maintained = plan.maintains(name, observed.map(Rc::as_ref));
         let listed = view.secrets.get(name);
-        let original = match listed {
+        let mut original = match listed {
             Some(listed) if is_maintained => match listed.original(self.controller.region).await? {
                 None => return Ok(Change::None(Outcome::Waiting)),
                 Some(secret) => plan.shareable(secret, observed.map(Rc::as_ref)),
             },
             _ => None,
         };
+
+        // A sync with one region also respects the logins that another sync has borrowed.
+        let mut result = Ok(Outcome::Done);
+        if (!self.controller.later.is_empty() || observed.is_some_and(|it| it.has_origins()))
+            && let Some(first) = listed.zip(original.clone())
+        {
+            let chosen = self.controller.choose(&plan, name, Some(first), observed.map(Rc::as_ref)).await;
+            let Some(Chosen { choice, fault }) = chosen else { return Ok(Change::None(Outcome::Waiting)) };
+            result = fault.map_or(Ok(choice.doubt.map_or(Outcome::Done, Outcome::InTheWay)), Err);
+            original = Some(Rc::new(choice.original));
+        }
 
         let step = match (&original, observed) {
             (Some(original), observed) => plan.step(original, observed.map(Rc::as_ref)),
@@ -272,11 +327,11 @@ impl Job<'_> {
         self.controller.report.advise(&self.key.subject(), warning);
 
         Ok(match step {
-            Step::Nothing => Change::None(Outcome::Done),
+            Step::Nothing => Change::None(result?),
             Step::Leave(text) => Change::None(Outcome::InTheWay(text)),
             Step::Refuse(text) => return Err(Fault::Blocked(text)),
             Step::Write(write) => {
-                Change::Write(write, original.expect("only a step with an original writes"))
+                Change::Write(write, original.expect("only a step with an original writes"), result)
             }
             Step::Delete => Change::Delete(observed.cloned().expect("only a step with a Secret deletes")),
         })
@@ -326,14 +381,16 @@ impl Job<'_> {
         };
         // Remove a former owner's labels first: after the apply, the Secret looks like our own.
         if let Some(patch) = observed.as_ref().and_then(|observed| plan.cleanup_patch(original, observed)) {
-            observed =
-                Some(Rc::new(cluster.patch_secret(namespace, name, patch).await.map_err(hide)?.into()));
+            observed = Some(Rc::new(
+                self.controller.observed(cluster.patch_secret(namespace, name, patch).await.map_err(hide)?),
+            ));
         }
 
         let object = plan.copy(original, observed.as_deref());
-        let written = Observed::from(cluster.apply_secret(namespace, name, object).await.map_err(hide)?);
+        let written =
+            self.controller.observed(cluster.apply_secret(namespace, name, object).await.map_err(hide)?);
         if version.as_ref() != Some(&written.version) {
-            report.wrote(&self.key.subject(), write.verb());
+            report.wrote(&self.key.subject(), &original.origins.describe(write.verb()));
         }
         self.remember(Some(written));
         Ok(())
@@ -385,7 +442,9 @@ impl Job<'_> {
         let cluster = self.controller.cluster;
         let Key { namespace, kind, name } = self.key;
         match kind {
-            Kind::Secret => self.remember(cluster.secret(namespace, name).await?.map(Observed::from)),
+            Kind::Secret => {
+                self.remember(cluster.secret(namespace, name).await?.map(|it| self.controller.observed(it)))
+            }
             Kind::Account => {
                 self.remember_account(cluster.account(namespace, name).await?.map(Account::from))
             }

@@ -47,7 +47,7 @@ pub(crate) enum Update<T> {
 pub(crate) struct Feed<'a, K, T> {
     pub api: &'a dyn Fn() -> Api<K>,
     pub selection: watcher::Config,
-    pub reduce: fn(K) -> T,
+    pub reduce: &'a dyn Fn(K) -> T,
 }
 
 /// Why one listing and its watch ended.

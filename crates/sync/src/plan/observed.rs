@@ -1,18 +1,27 @@
 //! What the sync remembers of a Secret in Kubernetes. `plan` draws the conclusions.
 
+use std::collections::HashMap;
+use std::rc::{Rc, Weak};
+
 use k8s_openapi::api::core::v1::Secret;
 use pi_types::docker_config::{PERSONAL_LOGINS, Summary, are_all_personal, drop_revealing};
+use pi_types::limits::PAYLOAD_BYTES_MAX;
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use zeroize::Zeroizing;
 
-use super::{CLUSTER, GROUP, LAST_APPLIED, Map, NAMESPACE, Original, PLACE, REGION, TENANT, UID};
+use super::{CLUSTER, GROUP, LAST_APPLIED, Map, NAMESPACE, ORIGINS, Original, PLACE, REGION, TENANT, UID};
 
 /// The *marks*: the labels and annotations by which a sync recognizes its copies. They name the
 /// original in Pi, its Raft group, and where in Kubernetes the sync wrote the copy ([`PLACE`]).
 const MARKS: [&str; 7] = [CLUSTER, REGION, TENANT, NAMESPACE, UID, GROUP, PLACE];
 
-/// A Secret in Kubernetes, with only a digest of its payload.
-#[derive(Debug, Clone)]
+/// The largest payload of a copy that is kept. Borrowed logins can be longer than the original's.
+const KEPT_BYTES_MAX: usize = 16 * PAYLOAD_BYTES_MAX;
+
+type Payload = Zeroizing<Vec<u8>>;
+
+/// A Secret in Kubernetes. It has no `Debug`, and its payload is wiped on drop.
+#[derive(Clone)]
 pub(crate) struct Observed {
     pub name: String,
     pub uid: String,
@@ -32,6 +41,8 @@ pub(crate) struct Observed {
     /// The keys of the annotations that contain a password.
     pub(super) revealing: Vec<String>,
     digest: Option<blake3::Hash>,
+    /// Only of a copy, whose logins may have to outlast an outage of their region.
+    payload: Option<Rc<Payload>>,
     /// Marks that an earlier version of this Secret had. See [`Observed::inherit_marks`].
     removed_marks: Map,
 }
@@ -48,6 +59,9 @@ impl From<Secret> for Observed {
         let is_personal = annotations.contains_key(PERSONAL_LOGINS)
             && are_all_personal(Summary::of(bytes).registries(), &annotations);
 
+        let labels = metadata.labels.unwrap_or_default();
+        let is_kept = labels.contains_key(REGION) && bytes.len() <= KEPT_BYTES_MAX;
+
         Observed {
             name: metadata.name.unwrap_or_default(),
             uid: metadata.uid.unwrap_or_default(),
@@ -57,12 +71,35 @@ impl From<Secret> for Observed {
             is_immutable: secret.immutable == Some(true),
             is_deleted: metadata.deletion_timestamp.is_some(),
             finalizers: metadata.finalizers.unwrap_or_default(),
-            labels: metadata.labels.unwrap_or_default(),
+            labels,
             annotations,
             revealing,
-            digest: payload.map(|payload| blake3::hash(&payload)),
+            digest: payload.as_ref().map(|payload| blake3::hash(payload)),
+            payload: payload.filter(|_| is_kept).map(Rc::new),
             removed_marks: Map::new(),
         }
+    }
+}
+
+/// Lets equal copies share one payload in memory, because a secret can have thousands of copies.
+#[derive(Default)]
+pub(crate) struct Payloads(HashMap<blake3::Hash, Weak<Payload>>);
+
+impl Payloads {
+    pub(crate) fn observe(&mut self, secret: Secret) -> Observed {
+        let mut observed = Observed::from(secret);
+        let (Some(digest), Some(payload)) = (observed.digest, &mut observed.payload) else { return observed };
+
+        if let Some(shared) = self.0.get(&digest).and_then(Weak::upgrade) {
+            *payload = shared;
+        } else {
+            // Prune only before the map would grow, so that a listing takes linear time.
+            if self.0.len() == self.0.capacity() {
+                self.0.retain(|_, payload| payload.strong_count() > 0);
+            }
+            self.0.insert(digest, Rc::downgrade(payload));
+        }
+        observed
     }
 }
 
@@ -83,6 +120,10 @@ impl Observed {
     /// Remembers the marks that `before`, the previous version of this Secret, had and this one
     /// lacks. The sync then still recognizes its copy, and restores them.
     pub(crate) fn inherit_marks(&mut self, before: &Observed) {
+        // A Secret that has lost its label keeps no payload of its own.
+        if self.payload.is_none() && self.digest == before.digest {
+            self.payload.clone_from(&before.payload);
+        }
         for key in MARKS {
             if let Some(value) = before.mark(key)
                 && before.uid == self.uid
@@ -102,6 +143,15 @@ impl Observed {
 
     pub(super) fn annotation(&self, key: &str) -> &str {
         self.annotations.get(key).map_or("", String::as_str)
+    }
+
+    /// Empty unless the Secret has a sync's label.
+    pub(super) fn payload(&self) -> &[u8] {
+        self.payload.as_deref().map_or(&[], |payload| payload.as_slice())
+    }
+
+    pub(crate) fn has_origins(&self) -> bool {
+        self.annotations.contains_key(ORIGINS)
     }
 
     pub(super) fn has_payload_of(&self, original: &Original) -> bool {

@@ -166,12 +166,6 @@ impl Plan<'_> {
         (region != self.owner.region).then_some(region)
     }
 
-    /// How often this region had been restored when it wrote a copy.
-    fn restores_of(&self, observed: &Observed) -> u64 {
-        let count = observed.annotation(RESTORES).split_once(':').filter(|(of, _)| *of == self.owner.region);
-        count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
-    }
-
     /// Whether a copy comes from a later restore than the region that answers. The nodes from
     /// before a restore can still form a majority, so their reads are linearizable and yet old.
     fn is_from_later_restore(&self, observed: &Observed) -> bool {

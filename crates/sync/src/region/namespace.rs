@@ -15,7 +15,26 @@ pub(crate) struct PiNamespace<'a> {
     pub(super) reader: &'a Reader,
 }
 
+/// What the sync can read of a namespace in a region.
+pub(crate) enum Reach {
+    /// The first attempt has not ended. Its end is reported as a change.
+    Unread,
+    /// The region is down, or refuses the sync.
+    Down,
+    /// The [latest](PiNamespace::latest) view.
+    Up(Rc<View>),
+}
+
 impl PiNamespace<'_> {
+    /// `region` is the one that has this namespace.
+    pub(crate) fn reach(&self, region: &Region<'_>) -> Reach {
+        match self.latest() {
+            Some(view) => Reach::Up(view),
+            None if region.is_broken() => Reach::Down,
+            None => Reach::Unread,
+        }
+    }
+
     /// The latest view. It may be stale, so use it only to find out that no write is needed.
     pub(crate) fn latest(&self) -> Option<Rc<View>> {
         Some(self.reader.latest()?.view(self.namespace))

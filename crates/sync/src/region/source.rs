@@ -1,23 +1,27 @@
 //! The secrets of one namespace in Pi, as of the latest linearizable read by `reader`.
 //!
-//! A payload is read on first use, and kept until its secret changes.
+//! A payload is read on first use, and kept until its secret changes. So is the answer whether the
+//! secret has replaced a login. All copies of a secret therefore share these requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use pi_client::secrets::{AccessRequest, Secret};
+use pi_client::secrets::{AccessImageRequest, AccessRequest, ReplacedLogin, Secret};
 use pi_client::{CallOptions, reason};
+use pi_types::docker_config::Fingerprint;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{Region, describe};
+use super::{Company, Region, describe, is_temporary};
 use crate::fault::Fault;
-use crate::plan::{Listing, Original, is_personal};
+use crate::plan::{Listing, Login, Original, is_personal};
 
 /// After a payload read fails, other readers of that secret get the same error for this long.
 const FAILURE_SHARED_FOR: Duration = Duration::from_secs(2);
+/// The most answers that are kept for a secret. Users can put any login into a copy.
+const ANSWERS_MAX: usize = 256;
 
 /// The secrets of a namespace in one read.
 #[derive(Default)]
@@ -30,6 +34,21 @@ pub(crate) struct View {
 pub(crate) struct Listed {
     pub metadata: Secret,
     payload: Mutex<Payload>,
+    answers: Mutex<Answers>,
+}
+
+/// Which logins a secret has replaced, as far as the sync has asked.
+#[derive(Default)]
+struct Answers {
+    by_fingerprint: BTreeMap<Fingerprint, Option<ReplacedLogin>>,
+    failure: Option<(Instant, Fault)>,
+}
+
+/// Whether a secret has replaced a login.
+pub(crate) enum Replaced {
+    Known(Option<ReplacedLogin>),
+    /// The secret has changed meanwhile. A newer view follows.
+    ListingOutdated,
 }
 
 enum Payload {
@@ -49,7 +68,9 @@ impl View {
         let known = before.and_then(|before| before.secrets.get(&metadata.name));
         let listed = match known.filter(|known| known.metadata == metadata) {
             Some(known) => Rc::clone(known),
-            None => Rc::new(Listed { metadata, payload: Mutex::new(Payload::Unread) }),
+            None => {
+                Rc::new(Listed { metadata, payload: Mutex::new(Payload::Unread), answers: Mutex::default() })
+            }
         };
         self.secrets.insert(listed.metadata.name.clone(), listed);
     }
@@ -86,10 +107,7 @@ impl Listed {
                 return Ok(None);
             }
             Err(error) => {
-                if error.reason() != Some(reason::PAYLOAD_UNREADABLE) {
-                    region.reload.notify_one();
-                }
-                let fault = Fault::Payload { name: self.metadata.name.clone(), cause: describe(&error) };
+                let fault = self.failed(region, &error);
                 *payload = Payload::Failed(Instant::now(), fault.clone());
                 return Err(fault);
             }
@@ -109,5 +127,60 @@ impl Listed {
             *payload = Payload::Read(Rc::clone(&original));
         }
         Ok(Some(original))
+    }
+
+    /// Asks with `AccessImage`, because a dry run of an update would need the role `write`.
+    pub(crate) async fn replaced(&self, region: &Region<'_>, login: &Login) -> Result<Replaced, Fault> {
+        let mut answers = self.answers.lock().await;
+        if let Some(known) = answers.by_fingerprint.get(&login.fingerprint) {
+            return Ok(Replaced::Known(known.clone()));
+        }
+        if let Some((_, fault)) = answers.failure.as_ref().filter(|(at, _)| at.elapsed() < FAILURE_SHARED_FOR)
+        {
+            return Err(fault.clone());
+        }
+        let Some(image) = login.image() else { return Ok(Replaced::Known(None)) };
+
+        let Secret { namespace, name, uid, revision, update_time_ms, .. } = &self.metadata;
+        let request = AccessImageRequest {
+            region: region.owner.region.clone(),
+            namespace: namespace.clone(),
+            image: image.to_string(),
+            secrets: vec![name.clone()],
+            other_login: login.fingerprint.to_vec(),
+        };
+        let is_listed = |secret: &Secret| secret.uid == *uid && secret.revision == *revision;
+        let replaced = match region.client().access_image(request, CallOptions::default()).await {
+            Ok(answer) if answer.secret.as_ref().is_some_and(is_listed) => answer.other_login,
+            Err(error) if error.reason() == Some(reason::NO_CREDENTIAL_FOR_IMAGE) => None,
+            Err(error) if error.reason() != Some(reason::SECRET_NOT_FOUND) => {
+                let fault = self.failed(region, &error);
+                answers.failure = Some((Instant::now(), fault.clone()));
+                return Err(fault);
+            }
+            Ok(_) | Err(_) => {
+                region.invalidate(namespace);
+                return Ok(Replaced::ListingOutdated);
+            }
+        };
+
+        // `plan` compares both times, and a region reads its clock twice for one change.
+        let replaced = replaced.map(|it| ReplacedLogin { time_ms: it.time_ms.min(*update_time_ms), ..it });
+        if answers.by_fingerprint.len() >= ANSWERS_MAX {
+            answers.by_fingerprint.clear();
+        }
+        answers.by_fingerprint.insert(login.fingerprint, replaced.clone());
+        Ok(Replaced::Known(replaced))
+    }
+
+    fn failed(&self, region: &Region<'_>, error: &pi_client::Error) -> Fault {
+        if error.reason() != Some(reason::PAYLOAD_UNREADABLE) {
+            region.reload.notify_one();
+        }
+        // The watch of a region that hangs fails late. A listing shows the outage earlier.
+        if region.company == Company::OneOfSeveral && is_temporary(error) {
+            region.invalidate(&self.metadata.namespace);
+        }
+        Fault::Payload { name: self.metadata.name.clone(), cause: describe(error) }
     }
 }

@@ -93,7 +93,7 @@ securityContext:
 {{- end }}
 - {name: HOME, value: /tmp}
 {{- with $connection.server }}
-- {name: PI_SERVER, value: {{ quote . }}}
+- {name: PI_SERVER, value: {{ join "," . | quote }}}
 {{- end }}
 {{- if $connection.ca }}
 - {name: PI_CERTIFICATE_AUTHORITY, value: /etc/pi/ca.crt}

@@ -63,7 +63,7 @@ spec:
             - --keep-names-for={{ . }}
             {{- end }}
             {{- with .Values.connection.region }}
-            - --region={{ . }}
+            - --region={{ join "," . }}
             {{- end }}
             {{- if .Values.keep }}
             - --keep

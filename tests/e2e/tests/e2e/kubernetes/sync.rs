@@ -6,6 +6,7 @@ mod failures;
 mod fixture;
 mod import;
 mod namespaces;
+mod regions;
 mod token;
 mod warnings;
 
@@ -136,7 +137,7 @@ async fn sync_refuses_invalid_options_and_kubeconfigs_at_startup() {
         (
             &["--namespaces", "prod", "--kubeconfig", &good, "--all-regions"],
             Exit::Usage,
-            "supports only one region",
+            "needs its regions in order",
         ),
     ] {
         let region = if args.contains(&"--all-regions") { &[][..] } else { &["-r", US] };

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use pi_e2e::files::root;
 use pi_e2e::sync_pod::Pod;
 use pi_e2e::tokens::{Job, cluster_with};
-use pi_e2e::{CommandOutput, ControlPlane, Exit, Pi, Registry, US, eventually};
+use pi_e2e::{CommandOutput, ControlPlane, Exit, Pi, Registry, US, assert_has, eventually};
 use serde_json::{Value, json};
 
 use super::fixture::{Site, end};
@@ -219,6 +219,7 @@ async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
             json!({"credential": {"audience": "pi/acme:sync"}, "connection": {"region": US}}),
             "connection.server",
         ),
+        (json!({"connection": {"region": [US, "EU"]}}), "/connection/region/1"),
         (json!({"connection": {"ca": key}}), "connection.ca must have PEM certificates and no key"),
         (json!({"renew": {"secrets": [job]}}), "--set renew.image="),
         (json!({"renew": {"image": IMAGE, "secrets": [job, job]}}), "listed twice"),
@@ -230,6 +231,19 @@ async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
             ran.code != Exit::Success && ran.err.contains(expected) && !ran.err.contains("hidden"),
             "{changes}: {ran:?}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn regions_and_gateways_are_lists_or_texts_with_commas() {
+    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    for connection in [
+        json!({"region": ["us", "eu"], "server": ["b.invalid:1", "a.invalid:1"]}),
+        json!({"region": "us,eu", "server": "b.invalid:1,a.invalid:1"}),
+    ] {
+        let values = json!({"image": IMAGE, "namespaces": ["prod"], "connection": connection});
+        let rendered = helm(&kube, "template", "pi-sync", &values).await.succeeded();
+        assert_has(&rendered, &["- --region=us,eu\n", r#"PI_SERVER, value: "b.invalid:1,a.invalid:1""#]);
     }
 }
 

@@ -7,17 +7,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_client::KeyFile;
 use pi_dev::{Role, reserve_address};
-use pi_e2e::monitoring::{assert_matches_reference, get};
+use pi_e2e::monitoring::assert_matches_reference;
 use pi_e2e::{ControlPlane, Exit, Pi, TestCluster, US, eventually, one_node, one_region, pi_region, tenant};
 use serde_json::json;
 
-use super::fixture::{Site, data, end, secret_path};
-
-/// Waits until the answer of the sync's monitoring port contains `text`, and returns it.
-async fn await_monitored(address: &str, path: &str, text: &str) -> String {
-    let look = || async { get(address, path).await.map(|(_, body)| body).filter(|body| body.contains(text)) };
-    eventually(&format!("{path} has {text:?}"), look).await.unwrap()
-}
+use super::fixture::{Site, await_monitored, data, end, secret_path};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {

@@ -2,13 +2,14 @@
 //!
 //! The account has only the permissions that the chart `pi-sync` grants.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_client::{CallOptions, Client, secrets};
 use pi_dev::bin_dir;
 use pi_e2e::files::root;
+use pi_e2e::monitoring::get;
 use pi_e2e::{
     ApiRequest, ControlPlane, Exit, Pi, Shared, Supervised, TestCluster, US, canary, eventually, payload,
     request, shared, tenant,
@@ -134,6 +135,17 @@ impl Site {
 
     /// Like [`Self::sync`], with another credential file. Each sync has a log of its own.
     pub fn sync_with(&self, credential: &str, targets: &[&str], options: &[&str]) -> Supervised {
+        self.sync_by(&bin_dir().unwrap(), credential, targets, options)
+    }
+
+    /// Like [`Self::sync_with`], with the `pi` in the directory `programs`.
+    pub fn sync_by(
+        &self,
+        programs: &Path,
+        credential: &str,
+        targets: &[&str],
+        options: &[&str],
+    ) -> Supervised {
         let mut args = vec![
             format!("--config={}", self.file(credential).display()),
             "sync".to_owned(),
@@ -141,7 +153,7 @@ impl Site {
         ];
         args.extend(targets.iter().map(|target| format!("--namespaces=default:{target}")));
         args.extend(options.iter().map(|option| (*option).to_owned()));
-        Supervised::start(&self.file(&tenant("log")), &bin_dir().unwrap().join("pi"), &args).unwrap()
+        Supervised::start(&self.file(&tenant("log")), &programs.join("pi"), &args).unwrap()
     }
 
     /// The requests of all syncs of this site.
@@ -244,6 +256,12 @@ pub fn account_path(namespace: &str) -> String {
 /// The `data` of a Secret with this password.
 pub fn data(password: &str) -> Value {
     json!({".dockerconfigjson": STANDARD.encode(payload(password))})
+}
+
+/// Waits until the answer of the sync's monitoring port contains `text`, and returns it.
+pub async fn await_monitored(address: &str, path: &str, text: &str) -> String {
+    let look = || async { get(address, path).await.map(|(_, body)| body).filter(|body| body.contains(text)) };
+    eventually(&format!("{path} has {text:?}"), look).await.unwrap()
 }
 
 /// Sends SIGTERM, as Kubernetes does. `pi sync` must exit with 0 and have logged no password.

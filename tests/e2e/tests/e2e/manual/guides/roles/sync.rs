@@ -66,6 +66,7 @@ pub async fn follow(site: &mut Site) {
 
     add_the_secret_to_new_pods(site);
     store_a_copy_again(site);
+    follow_a_rotation_in_a_later_region(site).await;
     move_to_another_region(site).await;
     remove_an_entry(site);
 
@@ -205,9 +206,18 @@ fn store_a_copy_again(site: &mut Site) {
     assert_eq!(site.must_run(&Reader::admin(), &stored), before);
 }
 
+async fn follow_a_rotation_in_a_later_region(site: &mut Site) {
+    let [list] = blocks(PAGE, "Several regions");
+    site.follow(&list.with("acme:sync", "acme:sync2"));
+    let _sync = Running::start(site).await;
+
+    let rotate = format!("pi secret rotate regcred -n test -r {EU} --docker-server=registry.example.com");
+    site.must_run(&Reader::admin(), &format!("{rotate} --force --docker-password-stdin <<<rotated-in-eu"));
+    await_copy(site, "test", "regcred", "rotated-in-eu");
+}
+
 async fn move_to_another_region(site: &mut Site) {
-    let [copy_credential, switch] = blocks(PAGE, "Move to another region");
-    site.follow(&copy_credential.with("acme:sync", "acme:sync2"));
+    let [switch] = blocks(PAGE, "Move to another region");
     site.follow(&switch);
 
     let replicas = "kubectl get deployment pi-sync -n pi-sync -o jsonpath='{.spec.replicas}'";
