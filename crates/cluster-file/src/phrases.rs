@@ -3,9 +3,6 @@
 
 /// Starts the error for an unexpected argument or an unrecognized subcommand. clap writes it.
 pub const USAGE_ERROR: &str = "error: un";
-/// Starts the line in which `generate` and `rotate` suggest the next command.
-/// Rolling upgrade from 0.14.0: its `pi` hides that line.
-pub const NEXT: &str = "Next:";
 /// Starts the output of a `generate` that has written nothing.
 pub const NOTHING_CHANGED: &str = "Nothing changed";
 /// From `install`: names a gateway, directly before [`NEEDS_RESTART`].
@@ -35,7 +32,6 @@ mod tests {
     #[test]
     fn released_phrases_do_not_change() {
         assert_eq!(USAGE_ERROR, "error: un");
-        assert_eq!(NEXT, "Next:");
         assert_eq!(NOTHING_CHANGED, "Nothing changed");
         assert_eq!(GATEWAY_NAME, "gateway");
         assert_eq!(NEEDS_RESTART, "needs a restart");

@@ -134,8 +134,6 @@ pub fn brief(status: StatusResponse) -> StatusResponse {
         disk_free_bytes: status.disk_free_bytes,
         certificate_end_ms: status.certificate_end_ms,
         drained: status.drained,
-        // Rolling upgrade from 0.14.0: its nodes read `gateway_reach.missing` only for these nodes.
-        out_of_reach: status.out_of_reach,
         speed: status.speed,
         gateway_reach: status.gateway_reach,
         abilities: status.abilities,

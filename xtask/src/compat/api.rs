@@ -23,33 +23,12 @@ const GENERATED: &str = "pi_proto";
 /// What a new field, enum value or RPC causes in [`GENERATED`]. Protocol buffers allow these.
 const ADDITIONS: [&str; 3] = ["constructible_struct_adds_field", "enum_variant_added", "trait_method_added"];
 
-/// The breaks that the changelog lists: the tool's lint, and the items as its report names them.
-/// Rolling upgrade from 0.14.0: these are the differences from that release.
-const INTENDED: &[(&str, &[&str])] = &[
-    ("constructible_struct_adds_field", &["field Cluster.proxy_url"]),
-    ("enum_marked_non_exhaustive", &["enum Credential"]),
-    ("enum_missing", &["enum pi_client::EntryKind"]),
-    ("enum_variant_added", &["variant Credential:Source"]),
-    ("enum_variant_missing", &["variant Cause::OlderNode", "variant Kind::SeveralCredentialsForImage"]),
-    ("function_missing", &["function pi_client::config::load"]),
-    (
-        "inherent_method_missing",
-        &[
-            "pi_client::config::Config::parse",
-            "pi_client::ConfigFile::copy_unknown_fields",
-            "pi_client::ConfigFile::keyless",
-            "pi_client::ConfigFile::redacted",
-            "pi_client::ConfigFile::set_keyless",
-            "pi_client::ConfigFile::set_user",
-            "pi_client::ConfigFile::to_yaml",
-            "pi_client::settings::Settings::merge",
-            "pi_auth::Token::from_source",
-            "pi_auth::Token::source",
-        ],
-    ),
-    ("pub_module_level_const_missing", &["SEVERAL_CREDENTIALS_FOR_IMAGE"]),
-    ("struct_marked_non_exhaustive", &["struct Cluster", "struct Config", "struct Context", "struct User"]),
-];
+/// Breaks of the API: each of the tool's lints, with the items as its report names them.
+type Breaks<'a> = &'a [(&'a str, &'a [&'a str])];
+
+/// The breaks that the changelog lists.
+/// Rolling upgrade from 0.15.0: these are the differences from that release.
+const INTENDED: Breaks<'_> = &[];
 
 /// The options with which cargo-semver-checks itself runs rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
@@ -85,7 +64,7 @@ pub fn compare(tool: &Path, released: &Path, current: &Path) -> Result<()> {
         let output = check.output().context("cannot start cargo-semver-checks")?;
 
         let report = String::from_utf8_lossy(&output.stdout);
-        if output.status.success() || has_only_allowed_failures(&name, &report) {
+        if output.status.success() || has_only_allowed_failures(&name, &report, INTENDED) {
             eprintln!("    {name}: compatible");
         } else {
             eprintln!("{report}{}", String::from_utf8_lossy(&output.stderr));
@@ -103,25 +82,25 @@ pub fn compare(tool: &Path, released: &Path, current: &Path) -> Result<()> {
 }
 
 /// Whether the tool's report about a crate has failures, and all of them are allowed.
-fn has_only_allowed_failures(name: &str, report: &str) -> bool {
+fn has_only_allowed_failures(name: &str, report: &str, intended: Breaks<'_>) -> bool {
     let mut failures = report.split("--- ").filter_map(|section| section.strip_prefix("failure ")).peekable();
-    failures.peek().is_some() && failures.all(|failure| is_allowed(name, failure))
+    failures.peek().is_some() && failures.all(|failure| is_allowed(name, failure, intended))
 }
 
 /// Whether a section of the report, which begins with its lint, names only allowed changes.
-fn is_allowed(name: &str, failure: &str) -> bool {
+fn is_allowed(name: &str, failure: &str, intended: Breaks<'_>) -> bool {
     let lint = failure.split(':').next().unwrap_or_default();
     if name == GENERATED && ADDITIONS.contains(&lint) {
         return true;
     }
 
-    let Some((_, intended)) = INTENDED.iter().find(|(of, _)| *of == lint) else { return false };
+    let Some((_, items)) = intended.iter().find(|(of, _)| *of == lint) else { return false };
     let Some((_, places)) = failure.split_once("Failed in:") else { return false };
 
     // A line names the item, and then its file.
     let is_intended = |line: &str| {
         let item = line.split(" in ").next().unwrap_or_default();
-        intended.contains(&item.trim_end_matches(", previously"))
+        items.contains(&item.trim_end_matches(", previously"))
     };
     places.lines().map(str::trim).filter(|line| !line.is_empty()).all(is_intended)
 }
@@ -135,10 +114,10 @@ mod tests {
         let added = "--- failure constructible_struct_adds_field: a struct adds a field ---\n";
         let removed = "--- failure struct_pub_field_missing: a field was removed ---\n";
 
-        assert!(has_only_allowed_failures(GENERATED, added));
-        assert!(!has_only_allowed_failures(CLIENT, added));
-        assert!(!has_only_allowed_failures(GENERATED, &format!("{added}{removed}")));
-        assert!(!has_only_allowed_failures(GENERATED, ""), "the tool itself failed");
+        assert!(has_only_allowed_failures(GENERATED, added, &[]));
+        assert!(!has_only_allowed_failures(CLIENT, added, &[]));
+        assert!(!has_only_allowed_failures(GENERATED, &format!("{added}{removed}"), &[]));
+        assert!(!has_only_allowed_failures(GENERATED, "", &[]), "the tool itself failed");
     }
 
     #[test]
@@ -148,10 +127,11 @@ mod tests {
                 Vec::from_iter(items.iter().map(|item| format!("  {item}, previously in file a.rs:1\n")));
             format!("--- failure {lint}: text ---\n\nDescription:\ntext\n\nFailed in:\n{}\n", lines.concat())
         };
-        for (lint, items) in INTENDED {
-            assert!(has_only_allowed_failures(CLIENT, &report(lint, items)));
-            assert!(!has_only_allowed_failures(CLIENT, &report(lint, &[items[0], "Client::create"])));
-            assert!(!has_only_allowed_failures(CLIENT, &report("trait_missing", items)));
-        }
+        let (lint, item) = ("function_missing", "function pi_client::config::load");
+        let is_excused = |report: String| has_only_allowed_failures(CLIENT, &report, &[(lint, &[item])]);
+
+        assert!(is_excused(report(lint, &[item])));
+        assert!(!is_excused(report(lint, &[item, "Client::create"])));
+        assert!(!is_excused(report("trait_missing", &[item])));
     }
 }

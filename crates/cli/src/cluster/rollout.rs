@@ -252,8 +252,7 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
 /// Refuses to remove an issuer that is in use. It asks the region only if the release lacks an
 /// issuer of a deployed node, so that no other release waits for a region that is down.
 async fn check_issuers(file: &ClusterFile<'_>, region: &Region, deployed: &Deployed, cx: &Context) -> Result {
-    // The Jobs' cluster file has no issuers.
-    // Rolling upgrade from 0.14.0: its chart does not set the variable.
+    // The Jobs' cluster file has no issuers, so the chart passes a node's configuration.
     let Some(kept) = cx.var("CHART_NODE_CONFIG").and_then(issuers::of_node_config) else { return Ok(()) };
 
     let configs = deployed.stateful_sets.values().map(|set| &set.config);

@@ -166,7 +166,6 @@ fn a_brief_status_keeps_every_field_that_the_rules_read() {
         disk_free_bytes: 6,
         certificate_end_ms: 7,
         drained: true,
-        out_of_reach: vec![1],
         speed: log_disk(1, 2),
         gateway_reach: Some(GatewayReach::default()),
         abilities: Some(Default::default()),

@@ -14,7 +14,7 @@ use std::str::FromStr;
 use anyhow::{Result, bail, ensure};
 use pi_auth::pki::{MONITOR_NAME, Subject};
 use pi_cluster_file::layout::{CONFIG, HOSTS, KEYS};
-use pi_cluster_file::phrases::{NEXT, NOTHING_CHANGED};
+use pi_cluster_file::phrases::NOTHING_CHANGED;
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
 use pi_runtime::{errln, files, git};
@@ -140,7 +140,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<Outcome> {
 
     // A restore applies the Secrets only after the values.
     let next = if options.backup.is_some() && directory.cluster.is_in_kubernetes() {
-        format!("{NEXT} roll out or commit the values, with a new node in `hold`: {HELM_GUIDE}\n")
+        format!("Next: roll out or commit the values, with a new node in `hold`: {HELM_GUIDE}\n")
     } else {
         directory.next_step("")
     };
@@ -274,7 +274,7 @@ impl<'a> Directory<'a> {
     /// The line with the command that brings the files to the servers. `options` is appended to
     /// `pi cluster deploy`.
     pub(super) fn next_step(&self, options: &str) -> String {
-        let deploy = format!("{NEXT} `pi cluster deploy -f {}{options}`", shell_path(self.file));
+        let deploy = format!("Next: `pi cluster deploy -f {}{options}`", shell_path(self.file));
         if self.cluster.is_in_kubernetes() {
             return format!("{deploy}. If you run Helm yourself: {HELM_GUIDE}\n");
         }

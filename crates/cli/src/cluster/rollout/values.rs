@@ -22,7 +22,7 @@ pub(in crate::cluster) struct Values {
     /// Whether the value `hold` lists a node.
     pub(super) is_held: bool,
     /// The ids of the present and the retired CAs.
-    /// Rolling upgrade from 0.14.0: its chart sets none.
+    /// Stored data: values that 0.14.0 generated have none.
     pub(super) ca_ids: BTreeSet<String>,
     storage: Option<String>,
     storage_class: String,

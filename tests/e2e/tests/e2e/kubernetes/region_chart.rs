@@ -283,6 +283,11 @@ async fn the_values_of_0_14_0_install_and_an_upgrade_changes_no_key() {
     check_released_values("0.14.0", "released-0-14-0").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_values_of_0_15_0_install_and_an_upgrade_changes_no_key() {
+    check_released_values("0.15.0", "released-0-15-0").await;
+}
+
 /// `namespace` is the one in the fixture's cluster file.
 async fn check_released_values(version: &str, namespace: &str) {
     let Some(kube) = ControlPlane::shared_or_skip().await else { return };

@@ -10,6 +10,7 @@ mod build;
 mod files;
 mod operators;
 mod plugins;
+mod replaced;
 mod site;
 mod upgrade;
 mod users;

@@ -141,6 +141,12 @@ async fn the_data_and_the_backup_of_0_14_0_open_whole() {
     check_release_with_history("0.14.0").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_data_and_the_backup_of_0_15_0_open_whole() {
+    check_release_with_history("0.15.0").await;
+}
+
 /// Checks a release whose fixture has history, a purged log and a credential without a key.
 async fn check_release_with_history(version: &str) {
     let fixture = Fixture::of(version);

@@ -9,13 +9,11 @@ use pi_test_report::RELEASED_BIN_DIR;
 /// An intended difference between earlier releases and this checkout. A test asserts the described
 /// behaviour for a build that [has](Build::has) the gap, and today's behaviour for the others.
 ///
-/// Rolling upgrade from 0.14.0: each variant describes that release.
+/// Rolling upgrade from 0.15.0: each variant describes that release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
-    /// Its `pi` makes a change in the default namespace if `--namespace` is empty.
-    EmptyOptionInChange,
-    /// Its `pi cluster status -o json` repeats each node's `version` as `reportedVersion`.
-    ReportedVersion,
+    /// Its leader accepts an update that brings back a login that the secret has replaced.
+    ReplacedLoginReturns,
 }
 
 /// The major, minor and patch number of a release.
@@ -25,7 +23,7 @@ impl Gap {
     /// The last release that has the gap.
     fn last_release(self) -> Version {
         match self {
-            Gap::EmptyOptionInChange | Gap::ReportedVersion => [0, 14, 0],
+            Gap::ReplacedLoginReturns => [0, 15, 0],
         }
     }
 }

@@ -4,7 +4,7 @@ use pi_e2e::status::is_from_load;
 use pi_e2e::{Exit, Pi, US, eventually, tenant};
 use serde_json::Value;
 
-use super::build::{Build, Gap};
+use super::build::Build;
 use super::plugins;
 use super::site::{Site, await_pulled};
 
@@ -84,14 +84,7 @@ pub async fn compare_json(site: &Site, released: &Build, current: &Build) {
     }
 
     let [old, new] = &operators;
-    let mut old_status = healthy_status(old).await;
-    if released.has(Gap::ReportedVersion) {
-        for node in old_status["regions"][0]["nodes"].as_array_mut().unwrap() {
-            let reported = node.as_object_mut().unwrap().remove("reportedVersion");
-            assert_eq!(reported.as_ref(), node.get("version"));
-        }
-    }
-    assert_keeps_fields(&old_status, &healthy_status(new).await, "pi cluster status: ");
+    assert_keeps_fields(&healthy_status(old).await, &healthy_status(new).await, "pi cluster status: ");
 }
 
 /// The JSON of `pi cluster status` once it has no alarm, apart from those of a busy machine.

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::build::Build;
 use super::plugins;
+use super::replaced::Passwords;
 use super::site::{Site, Watch, await_pod, await_pulled, refused};
 
 const NODES: [u64; 3] = [1, 2, 3];
@@ -31,6 +32,7 @@ async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() 
     let mut site = Site::start("rolling", GATEWAYS.len(), |_| &released).await;
     configure_raft(&mut site, &released).await;
     let stock = Stock::create(&site, &released).await;
+    let mut passwords = Passwords::create(&site).await;
 
     let script = Script::start(&site, &released).await;
     let load = Load::start(&site.cluster, US, 2).await.unwrap();
@@ -43,6 +45,12 @@ async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() 
         upgrade.restart_node(node, &current).await;
         upgrade.kill_leader(3).await;
         upgrade.kill_leader(node).await;
+    }
+    upgrade.lead(1).await;
+    passwords.replace().await;
+    for leader in [1, 3] {
+        upgrade.lead(leader).await;
+        passwords.assert_served_by(upgrade.site.build_of_node(leader)).await;
     }
     upgrade.send_snapshot(3, 1).await;
     upgrade.send_snapshot(1, 3).await;
@@ -68,7 +76,9 @@ async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() 
 
     upgrade.operator = upgrade.site.operator(&current);
     upgrade.finalize(current_format).await;
+    passwords.replace_and_purge().await;
     upgrade.kill_leader(1).await;
+    passwords.assert_served_by(&current).await;
 
     let Upgrade { mut site, load, .. } = upgrade;
     script.finish().await;

@@ -6,7 +6,7 @@ use pi_e2e::request::secret_manifest;
 use pi_e2e::{Exit, US, payload, payload_of, tenant};
 use serde_json::json;
 
-use super::build::{Build, Gap};
+use super::build::Build;
 use super::site::{Site, Watch, await_pod, await_pulled, refused};
 
 /// Creates, reads, updates, applies and deletes secrets.
@@ -48,9 +48,7 @@ pub async fn manage_secrets(site: &Site, build: &Build) {
     );
     refused(&pi, &["secret", "get", "one"], "not found").await;
     assert_eq!(pi.ok(&["secret", "delete", "one", "--ignore-not-found"]).await.out, "");
-
-    let code = if build.has(Gap::EmptyOptionInChange) { Exit::Success } else { Exit::Usage };
-    pi.ends(&["secret", "delete", "one", "--ignore-not-found", "--namespace="], code).await;
+    pi.ends(&["secret", "delete", "one", "--ignore-not-found", "--namespace="], Exit::Usage).await;
 }
 
 /// Reaches the size limit and the quota, until an operator raises the quota.

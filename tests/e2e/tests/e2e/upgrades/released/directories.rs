@@ -11,9 +11,9 @@ use pi_e2e::files::{Files, assert_unchanged, files_below};
 use pi_e2e::released::Directories;
 
 /// The releases whose fixtures have cluster directories.
-const VERSIONS: [&str; 15] = [
+const VERSIONS: [&str; 16] = [
     "0.4.0", "0.5.0", "0.6.0", "0.6.1", "0.6.2", "0.7.0", "0.7.1", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.11.1", "0.12.0", "0.13.0", "0.14.0",
+    "0.11.1", "0.12.0", "0.13.0", "0.14.0", "0.15.0",
 ];
 
 // The cluster directories in a release's archive.
@@ -43,10 +43,13 @@ fn assert_only_cas_are_added(mut files: Files) {
         path.ends_with("values.yaml") && String::from_utf8_lossy(bytes).contains("generated:")
     };
     for (path, before) in files.extract_if(.., |path, bytes| is_values(path, bytes)) {
-        let now = fs::read_to_string(&path).unwrap();
+        let (before, now) = (String::from_utf8(before).unwrap(), fs::read_to_string(&path).unwrap());
         let (cas, rest): (Vec<_>, Vec<_>) =
             now.split_inclusive('\n').partition(|it| it.starts_with("  caIds: "));
-        assert_eq!((cas.len(), rest.concat()), (1, String::from_utf8(before).unwrap()), "{}", path.display());
+        assert_eq!(cas.len(), 1, "{}", path.display());
+
+        let kept = if before.contains("caIds") { now.clone() } else { rest.concat() };
+        assert_eq!(kept, before, "{}", path.display());
     }
     assert_unchanged(&files);
 }
