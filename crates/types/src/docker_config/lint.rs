@@ -6,6 +6,8 @@
 use std::num::NonZeroU16;
 use std::ops::RangeInclusive;
 
+use serde::de::IgnoredAny;
+
 use super::address::is_account_token;
 use super::go_url::{self, GoUrl};
 use super::image::{HUB, HUB_ALIASES, HUB_KEY, ImageName};
@@ -148,8 +150,9 @@ pub fn typo(text: &str) -> Option<&'static str> {
     const INVISIBLE: &str = "contains an invisible character, such as a zero-width or non-breaking space. If \
                              that is a mistake, copy the text again from its source";
 
-    if text.trim().contains('\n') {
-        // A multi-line password is probably a JSON key, in which white space does not matter.
+    // White space does not matter in a JSON key, and a password of several lines is probably one.
+    let is_json = text.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok();
+    if is_json || text.trim().contains('\n') {
         return text.contains(is_invisible).then_some(INVISIBLE);
     }
 

@@ -372,8 +372,17 @@ fn an_empty_entry_beside_a_usable_one_only_gets_a_warning() {
 
 #[test]
 fn a_json_key_may_end_with_a_line_break() {
-    let document = r#"{"auths":{"gcr.io":{"username":"_json_key","password":"{\n\"a\": 1\n}\n"}}}"#;
-    assert_eq!(check(document.as_bytes()), Ok(Vec::new()));
+    let warnings = |password: &str| {
+        let document =
+            serde_json::json!({"auths": {"gcr.io": {"username": "_json_key", "password": password}}});
+        check(document.to_string().as_bytes()).unwrap()
+    };
+    for key in ["{\n\"a\": 1\n}\n", "{\"a\": 1}\n", "{\"a\":\t1}\r\n", "\n {\"a\": 1} \n\n"] {
+        assert_eq!(warnings(key), [""; 0], "{key:?}");
+    }
+    for other in ["{password}\n", "1234\n", "\u{feff}{\"a\": 1}", "{\"a\": \"\u{200b}\"}\n"] {
+        assert_eq!(warnings(other).len(), 1, "{other:?}");
+    }
 }
 
 /// A document of exactly `bytes` bytes that passes.
