@@ -99,6 +99,22 @@ async fn neither_a_personal_login_nor_a_younger_secret_causes_a_warning() {
 }
 
 #[tokio::test]
+async fn an_overlap_is_always_between_two_secrets_and_names_both() {
+    let node = Harness::start().await;
+    let created = async |name, words| {
+        node.create_with(CreateRequest { payload: logins(words), ..create_request(name) })
+            .await
+            .unwrap()
+            .warnings
+    };
+    assert_warnings(&created("one", "r.test=a https://r.test=a r.test/team=a").await, &[]);
+    let wider = update("one", "r.test=a https://r.test=a r.test/team=a r.test/app=a *.test=a");
+    assert_warnings(&node.update(wider).await.unwrap().warnings, &[]);
+
+    assert_warnings(&created("two", "r.test=b").await, &["the older secret, \"one\", to secret \"two\""]);
+}
+
+#[tokio::test]
 async fn a_rollback_names_the_secret_that_nodes_use_instead() {
     let node = Harness::start().await;
     let roll_back = async || {

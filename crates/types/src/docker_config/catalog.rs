@@ -119,10 +119,11 @@ impl Catalog {
             |secrets: &BTreeSet<Age>| secrets.iter().find(|other| other.name != *name).cloned();
 
         if let Some(other) = self.by_address.get(own).and_then(oldest_other) {
-            let older = &age.min(&other).name;
+            let (older, newer) = (&age.min(&other).name, &age.max(&other).name);
             return Some(format!(
-                "secret \"{}\" also has a login for {key}. Docker and the kubelet plugin use the older \
-                 secret, \"{older}\", unless its login has expired. To switch, update that secret's login",
+                "secret \"{}\" also has a login for {key}. Docker and the kubelet plugin prefer the older \
+                 secret, \"{older}\", to secret \"{newer}\", unless its login has expired. To switch, update \
+                 the older secret's login",
                 other.name
             ));
         }
