@@ -40,6 +40,12 @@ impl Backoff {
         Ok(Self { initial, max, factor, jitter })
     }
 
+    /// Up to 20 ms, doubling to at most 320 ms, and fully random. It separates writers that have
+    /// lost a race for one object, and that would meet again without a pause.
+    pub const fn after_conflict() -> Self {
+        Self { initial: Duration::from_millis(20), max: Duration::from_millis(320), factor: 2.0, jitter: 1.0 }
+    }
+
     /// The endless sequence of delays. Takes the generator so that simulations are repeatable.
     pub fn iter<R: Rng>(&self, rng: R) -> Delays<R> {
         Delays { policy: *self, next: self.initial, rng }

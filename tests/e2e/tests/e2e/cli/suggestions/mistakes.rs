@@ -196,9 +196,9 @@ pub const MISTAKES: &[Mistake] = &[
     mistake(
         "pi secret create team --from-file=login.json && echo r.example.com | docker-credential-pi erase",
         Exit::Success,
-        "may be shared",
+        "because it is shared",
     )
-    .after("export PI_REGION=eu-west1 PI_NAMESPACE=logout PI_LOGIN_SECRET=team"),
+    .after("export PI_REGION=eu-west1 PI_NAMESPACE=shared PI_LOGIN_SECRET=team"),
     mistake(
         r#"pi secret create team --from-file=login.json &&
            echo '{"ServerURL": "own.example.com", "Username": "bob", "Secret": "x"}' | docker-credential-pi store &&

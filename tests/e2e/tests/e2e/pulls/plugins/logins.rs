@@ -1,8 +1,10 @@
 //! `docker login` through the helper: it serves its user, and changes nothing for the others.
 
+use futures::future::join_all;
 use pi_e2e::request::store;
 use pi_e2e::tokens::{cluster_with, trail};
 use pi_e2e::{Exit, Pi, US, shared, tenant};
+use pi_test_support::preload;
 use serde_json::{Value, json};
 
 use super::{Machine, NOT_FOUND, USER, password, payload};
@@ -191,18 +193,56 @@ async fn no_rollback_brings_a_login_back_after_its_logout() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_logout_from_a_shared_secret_can_be_undone() {
+async fn a_logout_removes_only_a_personal_login() {
+    const SERVER: &str = "r.example.com";
     let cluster = shared().await.unwrap();
     let tenant = tenant("shared-logout");
-    let admin = Pi::of(&cluster, &tenant).await.unwrap();
-    store(&cluster.client(&tenant, US).await.unwrap(), "team", payload(&[("r.example.com", "team")])).await;
-    let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
-    alice.env.push(("PI_LOGIN_SECRET", "team".to_owned()));
+    let node = Machine::with(&cluster, &tenant, "pull").await;
+    let mut job = Machine::with(&cluster, &tenant, "write,access").await;
+    job.env.push(("PI_LOGIN_SECRET", "team".to_owned()));
+    let run = async |line: &str| job.ok(&["sh", "-c", line], "").await;
+    let logout = async |server| job.run(&["docker-credential-pi", "erase"], server).await;
 
-    let logout = alice.run(&["docker-credential-pi", "erase"], "r.example.com").await;
-    logout.exits(Exit::Success).reports("may be shared");
-    admin.ends(&["secret", "rollback", "team", "-r", US], Exit::Success).await;
-    assert_eq!(alice.get("r.example.com").await, [USER, "team"]);
+    // The job's first login has been shared, as a helper of 0.14.0 did.
+    job.login(SERVER, USER, "first").await;
+    run("pi secret update team --annotation secrets.pi/personal-logins=").await;
+    for token in ["second", "third"] {
+        logout(SERVER).await.exits(Exit::Success).reports("stays in secret team, because it is shared");
+        job.login(SERVER, USER, token).await;
+        assert_eq!(node.get(SERVER).await, [USER, token]);
+    }
+
+    // Nor does a logout erase a shared login from the history.
+    run("pi secret delete team").await;
+    logout(SERVER).await.succeeded();
+    run("pi secret rollback team").await;
+    assert_eq!(node.get(SERVER).await, [USER, "third"]);
+
+    // The advice is for a person whose own login is shared.
+    let warning = logout(SERVER).await.err;
+    run(warning.split('`').nth(1).unwrap()).await;
+    logout(SERVER).await.succeeded();
+    assert_eq!(job.run(&["docker-credential-pi", "get"], SERVER).await.out, NOT_FOUND);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn parallel_logins_and_logouts_all_succeed() {
+    let cluster = shared().await.unwrap();
+    let mut runner = Machine::with(&cluster, &tenant("parallel"), "read,write,access").await;
+    runner.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+    let slow_clock = preload::slow_clock(runner.home.path(), &["docker-credential-pi"]).unwrap();
+    runner.env.push(("LD_PRELOAD", slow_clock.display().to_string()));
+    let servers = Vec::from_iter((0..8).map(|job| format!("r{job}.example.com")));
+
+    let warnings = join_all(servers.iter().map(|server| runner.login(server, USER, "token"))).await;
+    assert_eq!(warnings.concat(), "");
+    for server in &servers {
+        assert_eq!(runner.get(server).await, [USER, "token"]);
+    }
+
+    join_all(servers.iter().map(|server| runner.ok(&["docker-credential-pi", "erase"], server))).await;
+    assert_eq!(runner.ok(&["pi", "secret", "list", "-o", "name"], "").await, "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -323,7 +363,8 @@ async fn the_helper_neither_stores_nor_returns_account_tokens_and_a_logout_remov
     assert_eq!(alice.run(&["docker-credential-pi", "get"], &refresh).await.out, NOT_FOUND);
 
     alice.ok(&["docker-credential-pi", "erase"], hub).await;
-    admin.ends(&["secret", "get", "logins", "-r", US], Exit::Error).await;
+    let left = admin.ok(&["secret", "get", "logins", "--reveal", "-r", US]).await.json();
+    assert_eq!(left, serde_json::from_slice::<Value>(&payload(&[(hub, "own")])).unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
