@@ -86,14 +86,9 @@ pub(crate) fn path(cx: &Context) -> Result<PathBuf> {
     }
 }
 
-/// Refuses the text of a file in `--config` or `PI_CONFIG`, before any message can show it.
+/// Refuses the text of a file in `PI_CONFIG`, before any message can show it.
 pub(crate) fn check_path(cx: &Context) -> Result {
-    let (source, path) = match (&cx.global.config, cx.var("PI_CONFIG")) {
-        (Some(path), _) => ("--config", path.as_path()),
-        (None, Some(path)) => ("PI_CONFIG", Path::new(path)),
-        (None, None) => return Ok(()),
-    };
-    pi_runtime::misplaced::check_path(path).map_err(|why| Failure::local(format!("{source}: {why}")))
+    if cx.global.config.is_some() { Ok(()) } else { cx.path_var("PI_CONFIG").map(drop) }
 }
 
 /// Reads the configuration that this run uses, and returns it with its path.

@@ -209,6 +209,13 @@ impl Context {
         }
     }
 
+    /// The path in an environment variable. Refuses a file's text, which an error would show.
+    pub(crate) fn path_var(&self, name: &str) -> Result<Option<PathBuf>> {
+        let Some(path) = self.var(name).map(PathBuf::from) else { return Ok(None) };
+        pi_runtime::misplaced::check_path(&path).map_err(|why| Failure::local(format!("{name}: {why}")))?;
+        Ok(Some(path))
+    }
+
     /// Fails if a write to standard output has failed since the last check.
     pub(crate) fn check_output(&self) -> Result {
         self.streams.borrow_mut().out_error.take().map_or(Ok(()), |cause| Err(Cause::Output(cause).into()))
@@ -293,6 +300,16 @@ fn out_is_file() -> bool {
 /// Reads a whole file of at most `bytes_max` bytes.
 pub(crate) fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
     read_at_most(path, bytes_max).map_err(unreadable(path.display()))
+}
+
+/// Reads the file with a password or a payload that `option` names. A script may have passed the
+/// password itself, so an error shows the path only if it exists.
+pub(crate) fn read_secret_file(option: &str, path: &std::path::Path) -> Result<Zeroizing<Vec<u8>>> {
+    if let Err(cause) = path.symlink_metadata() {
+        return Err(unreadable(format_args!("the file in {option}"))(cause)
+            .advise("The option's value is not shown, because it may be a password instead of a path"));
+    }
+    read_file(path, SECRET_INPUT_BYTES_MAX)
 }
 
 /// Makes the error for a file or stream that cannot be read.

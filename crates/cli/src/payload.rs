@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 use self::docker_login::{LeftOut, Wanted};
 use crate::args::Moment;
-use crate::context::{Context, SECRET_INPUT_BYTES_MAX, read_file};
+use crate::context::{Context, SECRET_INPUT_BYTES_MAX, read_secret_file};
 use crate::failure::{Failure, Result};
 use crate::prompt;
 
@@ -201,10 +201,11 @@ pub(crate) fn check_dates(payload: &Payload) -> Result {
 fn read_payload_file(from: &str, cx: &Context) -> Result<(String, Zeroizing<Vec<u8>>)> {
     let path = match from.split_once('=') {
         Some((PAYLOAD_KEY, path)) => path,
-        // A path may contain `=`; a key cannot contain `/`.
+        // A path may contain `=`; a key cannot contain `/`. The error quotes neither, because a
+        // payload or a password may contain `=` too.
         Some((key, _)) if !key.contains('/') && !std::path::Path::new(from).exists() => {
             return Err(Failure::usage(format!(
-                "--from-file {from}: the key must be {PAYLOAD_KEY}, not {key:?}"
+                "--from-file names no file, and in KEY=PATH the key must be {PAYLOAD_KEY}"
             ))
             .advise(format!("Use --from-file PATH or --from-file {PAYLOAD_KEY}=PATH")));
         }
@@ -214,7 +215,7 @@ fn read_payload_file(from: &str, cx: &Context) -> Result<(String, Zeroizing<Vec<
     if path == "-" {
         return Ok(("standard input".to_owned(), cx.read_stdin(SECRET_INPUT_BYTES_MAX)?));
     }
-    Ok((path.to_owned(), read_file(std::path::Path::new(path), SECRET_INPUT_BYTES_MAX)?))
+    Ok((path.to_owned(), read_secret_file("--from-file", path.as_ref())?))
 }
 
 fn read_options(args: &PayloadArgs, cx: &Context) -> Result<Login> {
@@ -288,7 +289,7 @@ fn read_password(
     }
 
     if let Some(path) = &args.docker_password_file {
-        return read(&path.display().to_string(), &read_file(path, SECRET_INPUT_BYTES_MAX)?);
+        return read(&path.display().to_string(), &read_secret_file("--docker-password-file", path)?);
     }
     let (place, password) = if let Some(password) = &args.docker_password {
         if password.expose() == "-" {

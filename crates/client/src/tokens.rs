@@ -18,6 +18,7 @@ use pi_auth::oidc::{self, TOKEN_BYTES_MAX};
 use pi_auth::{NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource};
 use pi_net::https::Url;
 use pi_runtime::files::read_bounded;
+use pi_runtime::misplaced::check_path;
 use pi_types::ClusterName;
 use pi_types::phrases::ANY_ACCESS_KEY;
 use zeroize::Zeroizing;
@@ -191,6 +192,7 @@ fn read(file: &Path) -> Result<Token, NoToken> {
         let cause = "PI_TOKEN_FILE must be the path of a file, but contains a token. Set PI_TOKEN instead";
         return Err(NoToken::Invalid(cause.to_owned()));
     }
+    check_path(file).map_err(|why| NoToken::Invalid(format!("PI_TOKEN_FILE: {why}")))?;
     let failed = |why: String| NoToken::Invalid(format!("error reading the token in {shown}: {why}"));
 
     let bytes = std::fs::File::open(file)

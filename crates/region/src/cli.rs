@@ -87,7 +87,7 @@ enum Command {
 
 /// Runs the program. On failure, prints the cause to stderr and returns a non-zero exit code.
 pub fn main() -> ExitCode {
-    let command = Cli::parse().command;
+    let command = pi_runtime::misplaced::parse_arguments::<Cli>().command;
     let reads_backup = matches!(&command, Command::Restore(restore) if restore.reads_stdin());
 
     let outcome = run(command);

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_path_to_error::Segment;
 use toml::{Table, Value};
 
-use crate::misplaced::{TextAsPath, check_path};
+use crate::misplaced::{TextAsPath, check_path, contains_key};
 
 pub use problems::{Problem, Problems};
 use problems::{REPORTED_MAX, within};
@@ -64,9 +64,9 @@ pub enum Error {
     /// The file cannot be read.
     #[error("cannot read {0}: {1}")]
     Unreadable(PathBuf, std::io::Error),
-    /// The file's path is the text of a file.
-    #[error("--config: {0}")]
-    TextAsPath(TextAsPath),
+    /// The file's path, or a setting, is the text of a file.
+    #[error("{0}: {1}")]
+    TextAsPath(String, TextAsPath),
     /// The file is not TOML. Lines count from 1.
     #[error("{0}: line {1}: {2}")]
     Syntax(PathBuf, usize, String),
@@ -85,7 +85,7 @@ pub fn load<T: Settings>(
     env_prefix: &str,
     overrides: &[(String, String)],
 ) -> Result<T, Error> {
-    path.map(check_path).transpose().map_err(Error::TextAsPath)?;
+    path.map(check_path).transpose().map_err(|why| Error::TextAsPath("--config".to_owned(), why))?;
 
     // A variable that is not Unicode cannot be one of ours.
     let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
@@ -117,7 +117,24 @@ pub fn from_sources<T: Settings>(
     for (key, value) in overrides {
         merged.set(key, value, format!("flag --set {key}"));
     }
+    if let Some(setting) = setting_with_a_key(&merged.table) {
+        return Err(Error::TextAsPath(setting, TextAsPath));
+    }
     Ok(merged.read()?)
+}
+
+/// The first setting whose value is a secret key. Settings take only the paths of keys, and a later
+/// error would quote the value.
+fn setting_with_a_key(table: &Table) -> Option<String> {
+    fn below(value: &Value) -> Option<String> {
+        match value {
+            Value::String(text) => contains_key(text).then(String::new),
+            Value::Array(items) => items.iter().find_map(below),
+            Value::Table(table) => setting_with_a_key(table).map(|rest| format!(".{rest}")),
+            _ => None,
+        }
+    }
+    table.iter().find_map(|(name, value)| Some(format!("{name}{}", below(value)?)))
 }
 
 /// The effective configuration as TOML, for `--dump-config`.

@@ -247,7 +247,6 @@ fn current_context(config: &Config) -> Result<String> {
 
 /// Reads a file to import, and gets the user's consent to its login commands.
 fn read_import(file: &Path, consent: Consent, cx: &Context) -> Result<Config> {
-    pi_runtime::misplaced::check_path(file).map_err(|why| Failure::local(why.to_string()))?;
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
     }

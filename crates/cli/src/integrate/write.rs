@@ -88,7 +88,7 @@ fn warn_if_helper_lacks_region(cx: &Context) {
 fn file_of(puller: Puller, cx: &Context) -> Result<PathBuf> {
     match puller {
         Puller::Docker | Puller::Containerd => docker_login::config_path(cx),
-        Puller::Podman if let Some(file) = cx.var("REGISTRY_AUTH_FILE") => Ok(file.into()),
+        Puller::Podman if let Some(file) = cx.path_var("REGISTRY_AUTH_FILE")? => Ok(file),
         Puller::Podman => {
             let base = cx.var("XDG_CONFIG_HOME").map(PathBuf::from);
             let base = base.or_else(|| Some(cx.home()?.join(".config")));

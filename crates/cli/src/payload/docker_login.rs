@@ -147,7 +147,7 @@ pub(crate) fn registries_in_variable(cx: &Context) -> Vec<String> {
 
 /// The path of Docker's configuration.
 pub(crate) fn config_path(cx: &Context) -> Result<PathBuf> {
-    let directory = cx.var("DOCKER_CONFIG").map(PathBuf::from).or(cx.home().map(|home| home.join(".docker")));
+    let directory = cx.path_var("DOCKER_CONFIG")?.or(cx.home().map(|home| home.join(".docker")));
     let unknown = || Failure::local("cannot locate ~/.docker").advise("Set HOME or DOCKER_CONFIG");
     Ok(directory.ok_or_else(unknown)?.join("config.json"))
 }

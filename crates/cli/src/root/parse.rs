@@ -36,13 +36,16 @@ fn parse_with(definition: fn() -> Command, args: &[OsString]) -> Result<Cli, cla
 }
 
 fn try_parse(definition: fn() -> Command, args: &[OsString]) -> Result<Cli, clap::Error> {
-    let mut matches = match definition().try_get_matches_from(args) {
+    let mut command = definition();
+    let mut matches = match command.try_get_matches_from_mut(args) {
         Err(error) if error.kind() == ErrorKind::TooManyValues => {
-            allow_flag_values(definition()).try_get_matches_from(args)?
+            command = allow_flag_values(definition());
+            command.try_get_matches_from_mut(args)?
         }
         matches => matches?,
     };
 
+    pi_runtime::misplaced::check_arguments(&command, &matches)?;
     slips::check(definition, args, &matches)?;
 
     let dry_run = dry_run(&matches);

@@ -54,7 +54,7 @@ fn only_a_password_on_the_command_line_causes_a_warning() {
         assert_eq!(ran.err, "");
     }
     home.pi(&with(&["--docker-password-file=missing"]))
-        .fails(Exit::Error, "error: error reading missing: no such file");
+        .fails(Exit::Error, "error: error reading the file in --docker-password-file: no such file");
     home.pi(&with(&[])).fails(Exit::Usage, "--docker-password-stdin");
 }
 

@@ -194,6 +194,52 @@ fn an_option_is_not_taken_for_the_password() {
     }
 }
 
+#[test]
+fn a_json_key_on_one_line_may_end_with_a_line_break() {
+    let home = home();
+    let applied = home.run_stdin("apply -f -", &manifest("{\"private_key\": \"first\"}\n"));
+    assert_eq!(applied.prints("secret/db configured\n").err, "");
+
+    let updated =
+        home.run_stdin(&format!("secret update db {LOGIN}"), "{\"private_key\": \"second\"}\r\n\r\n");
+    assert_eq!(updated.prints("secret/db updated\n").err, "");
+}
+
+#[test]
+fn a_password_or_a_payload_in_place_of_its_file_is_not_shown() {
+    let home = home();
+    let payload = r#"{"auths":{"r.io":{"username":"bob","password":"canary","auth":"Ym9iOmNhbmFyeQ=="}}}"#;
+    let is_hidden = |line: &str, value: &str, cause: &str| {
+        let ran = home.pi(&Vec::from_iter(line.split(' ').chain([value])));
+        assert!(ran.code != Exit::Success && ran.err.contains(cause), "{line}: {ran:?}");
+        assert!(!ran.err.contains("canary") && !ran.err.contains("Ym9i"), "{line}: {ran:?}");
+    };
+
+    for verb in ["create new --docker-username=bob", "update db", "rotate db"] {
+        let line = format!("secret {verb} --docker-server=r.io --docker-password-file");
+        for password in ["canary", "can/canary=", &"canary".repeat(100), payload] {
+            is_hidden(&line, password, "--docker-password-file");
+        }
+    }
+    for verb in [
+        "secret create new",
+        "secret update db",
+        "create secret generic new --type=kubernetes.io/dockerconfigjson",
+    ] {
+        for value in ["canary", "canary=", payload, &format!(".dockerconfigjson={payload}")] {
+            is_hidden(&format!("{verb} --from-file"), value, "--from-file");
+        }
+    }
+
+    let yaml = "apiVersion: v1\nkind: Secret\nstringData: {a: b, .dockerconfigjson: canary}\n";
+    for verb in ["apply", "create", "replace", "delete", "diff", "secret import", "secret outdated db"] {
+        for text in [yaml, &yaml.replace('\n', " "), &manifest("canary")] {
+            is_hidden(&format!("{verb} -f"), text, "looks like a file's text");
+        }
+    }
+    is_hidden("apply -f", "https://bob:canary@r.io/db.yaml?token=canary", "URLs are not supported");
+}
+
 /// The fake region gives no warnings of its own, as an older one does for these passwords.
 #[test]
 fn blank_lines_and_invisible_characters_are_refused_in_a_change_and_named_in_a_new_secret() {

@@ -280,6 +280,10 @@ async fn major_version() -> Option<u32> {
 
 /// Reads the auth files that exist, in Podman's order.
 fn read_auth_files(cx: &Context) -> Result<Vec<AuthFile>, String> {
+    for variable in ["REGISTRY_AUTH_FILE", "DOCKER_CONFIG"] {
+        cx.path_var(variable).map_err(|failure| failure.to_string())?;
+    }
+
     let mut files = Vec::new();
     for path in paths::auth_files(cx) {
         let Some(text) = read_text(&path)? else { continue };

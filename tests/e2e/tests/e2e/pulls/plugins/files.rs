@@ -92,6 +92,10 @@ async fn no_program_prints_a_credential_that_is_given_as_a_path() {
             "pi-credential-provider --config TEXT",
             "pi-kubelet --config TEXT",
             "pi-gateway --config TEXT",
+            "pi sync --namespaces prod --kubeconfig TEXT",
+            "pi cluster deploy -f cluster.toml --ca-key TEXT",
+            "pi-region backup verify --key-file TEXT backup",
+            "pi-region install TEXT",
         ] {
             is_hidden(&machine, line).await;
         }
@@ -105,6 +109,24 @@ async fn no_program_prints_a_credential_that_is_given_as_a_path() {
                 is_hidden(&machine, line).await;
             }
         }
+    }
+
+    // A private key begins with dashes, and Docker's configuration has no secret key of Pi.
+    let pem = "-----BEGIN PRIVATE KEY-----\ncanary\n-----END PRIVATE KEY-----";
+    let docker = r#"{"auths":{"r.test":{"username":"bob","password":"canary"}}}"#;
+    for (variable, text, line) in [
+        ("KEY", pem, "pi-region generate cluster.toml --ca-key \"$KEY\""),
+        ("KEY", pem, "pi-region generate cluster.toml --ca-key=\"$KEY\""),
+        ("PI_GATEWAY_TLS__KEY", pem, "pi-gateway"),
+        ("DOCKER_CONFIG", docker, "pi secret create a --from-docker-config --dry-run=client"),
+        ("REGISTRY_AUTH_FILE", docker, "pi integrate podman --write r.test"),
+    ] {
+        machine.env = vec![(variable, text.to_owned())];
+        let ran = machine.run(&["sh", "-c", line], "").await;
+        assert!(
+            ran.err.contains("looks like a file's text") && !ran.err.contains("canary"),
+            "{line}: {ran:#?}"
+        );
     }
 
     // A file that exists may have any name.
