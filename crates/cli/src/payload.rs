@@ -36,7 +36,7 @@ const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
 #[derive(Debug, Default, Clone, Args)]
 #[command(next_help_heading = "Credential")]
 pub(crate) struct PayloadArgs {
-    /// Registry address. Default: https://index.docker.io/v1/ (an update uses the secret's
+    /// Registry address. Default: https://index.docker.io/v1/ (an update's prompt uses the secret's
     /// registry)
     #[arg(long, value_name = "SERVER")]
     pub docker_server: Option<String>,

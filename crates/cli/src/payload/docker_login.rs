@@ -60,7 +60,6 @@ pub(crate) enum Wanted<'a> {
     Only,
     /// The logins for these registries, which a secret already has.
     Stored(&'a [String]),
-    All,
 }
 
 /// Reads the wanted credentials. Prints a note for each entry that is skipped or that Docker would
@@ -83,7 +82,6 @@ pub(crate) async fn read(cx: &Context, wanted: Wanted<'_>) -> Result<(Vec<Login>
     let mut sources = Sources { notes, ..Sources::new(variable.unwrap_or_default(), config) };
     let lookups = match wanted {
         Wanted::Named(server) => vec![sources.lookup_for(server)],
-        Wanted::All => sources.all_lookups().await?,
         Wanted::Only => at_most_one(sources.all_lookups().await?)?,
         Wanted::Stored(stored) => only_stored(sources.all_lookups().await?, stored)?,
     };

@@ -154,7 +154,7 @@ fn state(version: &Version) -> &'static str {
 }
 
 /// The registries of a version, as its payload spells them.
-pub(super) fn registries(version: &Version) -> &[String] {
+fn registries(version: &Version) -> &[String] {
     version.secret.as_ref().map_or(&[], |secret| &secret.registries)
 }
 
@@ -227,7 +227,10 @@ pub(crate) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
                 session.namespace()
             )
         });
-        let warnings = warning.into_iter().chain(answer.warnings).collect();
+        // The mark of a personal login stays, even if the earlier login was shared.
+        let restored = answer.secret.as_ref().filter(|_| answer.changed);
+        let personal = restored.and_then(|secret| super::personal::warning(secret, &secret.registries));
+        let warnings = warning.into_iter().chain(personal).chain(answer.warnings).collect();
         Ok(Done { warnings, note, ..Done::from_secret(answer.secret, &verb)? })
     };
 

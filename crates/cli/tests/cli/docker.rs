@@ -80,15 +80,15 @@ fn a_registry_gets_the_credential_that_docker_uses() {
 }
 
 #[test]
-fn all_registries_are_imported_and_skipped_ones_reported() {
+fn the_secrets_registries_are_imported_and_skipped_entries_reported() {
     let paths = r#"{"auths":{"r.io/team-a":{"auth":"YTpvbmU="},"r.io/team-b":{"auth":"Yjp0d28="}}}"#;
-    let ran = renew(home(paths), "r.io/team-a");
+    let ran = renew(home(paths), &["r.io/team-a", "r.io/team-b"]);
     assert_eq!(logins(&ran), ["r.io/team-a a:one", "r.io/team-b b:two"]);
     assert_eq!(ran.err, "");
 
     let store = r#"{"auths":{"r.io":{"auth":"YTpvbmU="},"quay.io":{"auth":"YTpvbmU="},"empty.io":{}},"credsStore":"fake"}"#;
     create(&home(store), None).fails(Exit::Usage, "Docker has logins for 5 registries");
-    let ran = renew(home(store), "r.io");
+    let ran = renew(home(store), &["docker.io", "quay.io", "r.io", "token.io"]);
     assert_eq!(
         logins(&ran),
         [
@@ -101,7 +101,6 @@ fn all_registries_are_imported_and_skipped_ones_reported() {
     let expected = [
         "note: Docker's credential store fake has no login for r.io. Unlike Docker, pi falls back to \
          the login in config.json",
-        "note: skipped empty.io: docker-credential-fake reported: credentials not found in native keychain",
         "note: skipped entry quay.io in config.json: Docker uses entry quay.io in the credential store fake instead",
     ];
     let mut notes: Vec<&str> = ran.err.lines().collect();
@@ -134,7 +133,7 @@ fn a_path_has_its_own_credential_or_that_of_its_registry() {
 fn the_variable_docker_auth_config_comes_first() {
     let config = r#"{"auths":{"quay.io":{"auth":"YTpvbmU="},"r.io":{"auth":"YTpvbmU="}}}"#;
     let with = |value: &str| home(config).var("DOCKER_AUTH_CONFIG", value);
-    let ran = renew(with(r#"{"auths":{"quay.io":{"auth":"Yjp0d28="}}}"#), "r.io");
+    let ran = renew(with(r#"{"auths":{"quay.io":{"auth":"Yjp0d28="}}}"#), &["quay.io", "r.io"]);
     assert_eq!(logins(&ran), ["quay.io b:two", "r.io a:one"]);
     let ran = create(&with(r#"{"auths":{"quay.io":{"username":"b","password":"canary"}}}"#), Some("quay.io"));
     assert_eq!(logins(&ran), ["quay.io a:one"]);

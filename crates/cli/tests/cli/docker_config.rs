@@ -4,7 +4,7 @@ use base64::Engine;
 use pi_test_support::CommandOutput;
 
 use crate::fake::Fake;
-use crate::home::{self, Home};
+use crate::home::Home;
 
 pub fn home_with_helper(config: &str, script: &str) -> Home {
     let home = Home::new();
@@ -20,13 +20,15 @@ pub fn create(home: &Home, server: Option<&str>) -> CommandOutput {
     home.pi(&args)
 }
 
-/// Stores all of Docker's logins, as a renewal job does, in a secret that had `registry`. Returns
-/// the secret's export, with the update's standard error.
-pub fn renew(home: Home, registry: &str) -> CommandOutput {
+/// Stores Docker's logins, as a renewal job does, in a secret that has `registries`. Returns the
+/// secret's export, with the update's standard error.
+pub fn renew(home: Home, registries: &[&str]) -> CommandOutput {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home.var("PI_SERVER", &fake.address).var("PI_INSECURE_PLAINTEXT", "true");
     let home = home.var("PI_TOKEN", "insecure:acme").var("PI_REGION", "us-central1");
-    home::create(&home, "x", &["--docker-server", registry]).succeeded();
+    let auths = registries.iter().map(|key| ((*key).to_owned(), serde_json::json!({"auth": "YTpvbGQ="})));
+    let stored = serde_json::json!({"auths": serde_json::Map::from_iter(auths)});
+    home.run_stdin("secret create x --from-file=-", &stored.to_string()).succeeded();
 
     let updated = home.run("secret update x --from-docker-config --renew");
     CommandOutput { out: home.run("secret get x --reveal -o json").out, ..updated }

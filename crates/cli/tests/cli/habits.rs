@@ -23,7 +23,7 @@ fn logins(home: &Home, name: &str) -> Vec<String> {
 fn a_new_password_keeps_registry_and_username() {
     let home = two_regions();
     create(&home, "x", &["--docker-server=quay.io", "--docker-email=b@c.d"]).prints("secret/x created\n");
-    let update = ["secret", "update", "x", "--docker-password-stdin"];
+    let update = ["secret", "update", "x", "--docker-server=quay.io", "--docker-password-stdin"];
     let note = "note: the new password is for quay.io (user bob)\n";
     assert_eq!(home.pi_stdin(&update, "new\n").prints("secret/x updated\n").err, note);
     assert_eq!(logins(&home, "x"), ["quay.io=bob"]);
@@ -36,9 +36,9 @@ fn an_update_reads_the_payload_once() {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home_of(&fake);
     let server = "--docker-server=127.0.0.1:1";
-    let update = ["secret", "update", "x", "--docker-password-stdin"];
+    let update = ["secret", "update", "x", server, "--docker-password-stdin"];
     let user = "--docker-username=al";
-    for more in [&[][..], &[user], &[user, "--merge"], &[user, server]] {
+    for more in [&[][..], &[user], &[user, "--merge"]] {
         create(&home, "x", &[server]).succeeded();
         home.pi_stdin(&[&update[..], more].concat(), "new").prints("secret/x updated\n");
         home.run("secret delete x").succeeded();
@@ -66,7 +66,8 @@ fn a_password_update_keeps_a_concurrently_added_login() {
     let home = home_of(&fake);
     create(&home, "x", &["--docker-server=127.0.0.1:1"]);
     let update = ["secret", "update", "x", "--docker-password-stdin"];
-    let mut waiting = home.start(&update, home.directory.path());
+    let mut waiting =
+        home.start(&[&update[..], &["--docker-server=127.0.0.1:1"]].concat(), home.directory.path());
     let deadline = Instant::now() + Duration::from_secs(60);
     while fake.accesses.load(Ordering::Relaxed) == 0 && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(10));
@@ -138,7 +139,7 @@ fn a_new_password_reaches_every_spelling_of_its_registry() {
         home.pi_stdin(&args, "new").prints("secret/x updated\n").err.clone()
     };
 
-    update(&[]);
+    update(&["--docker-server=r.io"]);
     assert_eq!(home.pi(&["secret", "get", "x", "--reveal"]).out.matches(r#""password":"new""#).count(), 2);
     let warnings = update(&["--docker-server=r.io", "--docker-username=al", "--merge"]);
     assert!(warnings.contains("the login for r.io:443 was also replaced"), "{warnings}");
@@ -170,7 +171,7 @@ fn an_update_skips_a_region_whose_secret_cannot_be_read() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &["eu-west1"]);
     let home = home_of(&fake);
     create(&home, "x", &["--docker-server=quay.io"]);
-    let update = ["secret", "update", "x", "--docker-username=bob", "--docker-password-stdin"];
+    let update = ["secret", "update", "x", "--docker-server=quay.io", "--docker-password-stdin"];
     let updated = home.pi_stdin(&[&update[..], &["--all-regions"]].concat(), "new\n");
     assert!(updated.code == Exit::Partial && updated.out == "us-central1: secret/x updated\n", "{updated:?}");
     updated.reports("\nerror: eu-west1: region eu-west1 has had no leader");

@@ -261,7 +261,10 @@ fn all_regions_overrides_the_region_of_a_wrapper() {
     let home = home();
     for (line, result) in [
         (format!("-r eu-west1 secret create new {LOGIN} --all-regions").as_str(), "created"),
-        ("--region=eu-west1 secret update new --all-regions --docker-password -rX7q", "updated"),
+        (
+            "--region=eu-west1 secret update new --all-regions --docker-server=r.io --docker-password -rX7q",
+            "updated",
+        ),
         ("-reu-west1 label secret new a=b --all-regions=true", "labeled"),
     ] {
         home.run_stdin(line, "pw")

@@ -38,6 +38,19 @@ fn password_stdin_on_a_terminal_prompts_and_does_not_echo() {
     assert!(home.pi(&["secret", "get", "typed", "--reveal"]).out.contains(r#""password":"canary""#));
 }
 
+#[test]
+fn the_prompt_of_an_update_names_the_secrets_registry() {
+    if pi_test_report::lacks(&["script"]) {
+        return;
+    }
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    crate::home::create(&home, "x", &["--docker-server=r.io"]).succeeded();
+
+    let (screen, _) = paste(&home, "secret update x 2>notes", "typed\r");
+    assert!(screen.contains("Password for bob at r.io: "), "{screen}");
+    assert!(home.pi(&["secret", "get", "x", "--reveal"]).out.contains(r#""password":"typed""#));
+}
+
 /// Pastes `text` into the prompt of a command. Returns the screen, and what the shell reads next.
 fn paste(home: &Home, command: &str, text: &str) -> (String, String) {
     let line = format!("\"$PI\" {command}; echo \"exit code $?\"; stty -a; echo ready; head -n 1 >rest");

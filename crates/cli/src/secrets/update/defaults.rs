@@ -2,28 +2,22 @@
 //! them.
 //!
 //! Every writer can change the stored address, and so choose where the next password goes. The
-//! address is therefore used only if the secret has exactly one, all regions agree, and the history
-//! shows that no other credential has changed it. A prompt, which names the registry, needs no
-//! such proof.
+//! address is therefore used only at a prompt, which names it. Otherwise the default is Docker Hub,
+//! as in kubectl, and the secret must have no other registry.
 
 use std::collections::BTreeSet;
 
-use pi_client::Client;
-use pi_client::admin::GetCallerRequest;
-use pi_client::secrets::{Secret, Version};
+use pi_client::secrets::Secret;
 use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{Logins, same_registry};
 use pi_types::terminal::escaped;
 
 use super::Update;
 use super::mode::Mode;
-use super::stored::OldSecret;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::object::Id;
 use crate::payload::{self, PayloadArgs};
-use crate::secrets::history::{self, registries};
-use crate::session::{Region, required};
+use crate::session::Region;
 
 /// The login that gets the new password.
 struct ChosenLogin {
@@ -40,15 +34,12 @@ impl Update<'_> {
         let mut denied = Vec::new();
         let mut emails = BTreeSet::new();
         for region in self.session.regions() {
-            let Some(read) = self.read_with_history(region).await.transpose() else {
+            let Some(read) = self.access_if_allowed(region).await.transpose() else {
                 denied.push(region);
                 continue;
             };
-            if let Ok((old, versions)) = &read {
+            if let Ok(old) = &read {
                 let target = self.target(region, &old.logins)?;
-                if options.docker_server.is_none() {
-                    self.check_who_chose(region, &old.secret, versions, &target.shown).await?;
-                }
                 if agreed.as_ref().is_some_and(|other| !is_same_login(&other.options, &target.options)) {
                     return Err(Failure::usage(format!(
                         "the registry or username of secret \"{}\" differs between {region} and another \
@@ -62,7 +53,11 @@ impl Update<'_> {
                 emails.insert(target.options.docker_email.clone());
                 agreed = Some(target);
             }
-            self.prefetched.get_mut().insert(region.name.clone(), read.map(|(old, _)| old));
+            self.prefetched.get_mut().insert(region.name.clone(), read);
+        }
+
+        if let Some(target) = &agreed {
+            self.check_registry_is_meant(target, cx)?;
         }
 
         // The stored values apply only if every region that has the secret could be read.
@@ -90,23 +85,6 @@ impl Update<'_> {
             (None, None) => {}
         }
         Ok(())
-    }
-
-    /// Reads the secret, and its versions if it must supply the registry. There are none if the
-    /// region keeps no history or does not show it. Returns `None` without the role `access`.
-    async fn read_with_history(&self, region: Region<'_>) -> Result<Option<(OldSecret, Vec<Version>)>> {
-        let Some(old) = self.access_if_allowed(region).await? else { return Ok(None) };
-        if self.args.credential.docker_server.is_some() {
-            return Ok(Some((old, Vec::new())));
-        }
-
-        // The history is read second, so that it includes the change that stored `old`.
-        let versions = match history::versions(region, &self.id).await {
-            Ok(history) if history.enabled => history.versions,
-            Err(failure) if failure.retryable() => return Err(failure),
-            _ => Vec::new(),
-        };
-        Ok(Some((old, versions)))
     }
 
     /// Finds the stored login that the options mean.
@@ -146,54 +124,23 @@ impl Update<'_> {
         Ok(ChosenLogin { options, shown })
     }
 
-    /// Refuses if another credential made the last change of the secret's registries. A history
-    /// without such a change must reach back to the creation, or to the caller's own write.
-    async fn check_who_chose(
-        &self,
-        region: Region<'_>,
-        stored: &Secret,
-        versions: &[Version],
-        shown: &str,
-    ) -> Result {
-        let first = versions.iter().rposition(|it| !are_same(registries(it), &stored.registries));
-        let (before, since) = versions.split_at(first.map_or(0, |position| position + 1));
-
-        let is_creation = |secret: &Secret| secret.generation == 1;
-        let is_original =
-            is_creation(stored) || since.iter().filter_map(|it| it.secret.as_ref()).any(is_creation);
-        if before.is_empty() && (is_original || payload::prompts(&self.args.credential, region.cx())) {
+    /// Refuses a stored address that neither the options nor a prompt name.
+    fn check_registry_is_meant(&self, target: &ChosenLogin, cx: &Context) -> Result {
+        let typed = &self.args.credential;
+        let is_docker_hub = same_registry(&target.shown, DEFAULT_SERVER);
+        if typed.docker_server.is_some() || is_docker_hub || payload::prompts(typed, cx) {
             return Ok(());
         }
 
-        let witnesses = if before.is_empty() { since } else { &since[..since.len().min(1)] };
-        if !witnesses.is_empty() {
-            let request = GetCallerRequest { region: region.to_string() };
-            let caller = required(region.read(Client::get_caller, request).await?.credential, "credential")?;
-            if witnesses.iter().any(|version| version.author == caller.principal) {
-                return Ok(());
-            }
-        }
-
-        let Id { namespace, name, .. } = &self.id;
-        let listed = |version| match registries(version) {
-            [] => "an unknown address".to_owned(),
-            registries => registries.join(", "),
-        };
-        let cause = match before.last().zip(since.first()) {
-            Some((before, after)) => format!(
-                "{} changed the registry of secret \"{name}\" in {region} from {} to {}",
-                after.author,
-                listed(before),
-                listed(after)
-            ),
-            None => format!(
-                "no history shows who chose the registry {shown} for secret \"{name}\" in {region}, and every \
-                 writer can change it"
-            ),
-        };
-        Err(Failure::usage(cause).no_effect().advise(format!(
-            "Specify the registry that the new password is for with --docker-server. To see the changes: \
-             `pi secret history {name} -n {namespace} -r {region}`"
+        Err(Failure::usage(format!(
+            "--docker-server is required, because every writer can change the registry of secret \"{}\", and \
+             so redirect its next password",
+            self.id.name
+        ))
+        .no_effect()
+        .advise(format!(
+            "If the new password is for its present registry, add --docker-server={}",
+            target.shown
         )))
     }
 
@@ -223,13 +170,6 @@ impl Update<'_> {
         ))
         .advise("Specify --docker-server and --docker-username")
     }
-}
-
-/// Whether two lists name the same registries, in any spelling.
-fn are_same(a: &[String], b: &[String]) -> bool {
-    let is_within =
-        |a: &[String], b: &[String]| a.iter().all(|one| b.iter().any(|other| same_registry(one, other)));
-    is_within(a, b) && is_within(b, a)
 }
 
 fn is_same_login(a: &PayloadArgs, b: &PayloadArgs) -> bool {

@@ -1,9 +1,10 @@
 //! Combines the new logins of an update with the stored ones.
 //!
-//! **Invariant:** only a file and `--renew`, which name the whole payload, can remove a login.
+//! **Invariant:** only a file and `--renew`, which replace the whole payload, can remove a login.
 
+use pi_types::Payload;
 use pi_types::docker_config::{
-    LoginInfo, Logins, PERSONAL_LOGINS, Personal, missing_auth_warning, same_registry, with_dates_of,
+    LoginInfo, Logins, PERSONAL_LOGINS, missing_auth_warning, same_registry, with_dates_of,
 };
 use zeroize::Zeroizing;
 
@@ -12,13 +13,14 @@ use super::mode::Mode;
 use super::stored::{OldSecret, logins_of};
 use crate::failure::{Failure, Result};
 use crate::payload::{Accepted, accept, refusal};
+use crate::secrets::personal::{self, HiddenLogin};
 use crate::session::Region;
 
 impl Update<'_> {
     /// Whether the update takes only those of Docker's logins whose registries the secret has.
     pub(super) fn takes_stored_registries(&self) -> bool {
         let options = &self.args.credential;
-        options.from_docker_config && options.docker_server.is_none() && !self.args.renew
+        options.from_docker_config && options.docker_server.is_none()
     }
 
     /// The payload that the region gets. Its warnings name what the user may not expect.
@@ -32,12 +34,14 @@ impl Update<'_> {
         }
         let dropped = old.dropped_by(&new);
         self.check_left_out(given, &dropped)?;
-        if self.mode != Mode::Replace {
+        // A token may replace the password of another user.
+        if self.takes_stored_registries() && !self.args.renew {
             new.iter().try_for_each(|login| self.check_owner(region, old, &login))?;
         }
 
         let mut warnings = Vec::new();
         match self.mode {
+            Mode::Replace if new.is_empty() => return Err(self.no_such_login(region, old)),
             Mode::Replace => warnings = self.check_removals(region, &dropped)?,
             Mode::Edit => self.check_edit(region, old, &new, &dropped)?,
             Mode::Password => self.check_user(old, &new)?,
@@ -71,24 +75,16 @@ impl Update<'_> {
 
     /// Refuses to add a registry, and to drop a login that the caller cannot read.
     fn check_edit(&self, region: Region<'_>, old: &OldSecret, new: &Logins, dropped: &[String]) -> Result {
-        let (name, stored) = (&self.id.name, old.registries());
         let adds = new.is_empty() || new.iter().any(|login| !old.has_registry(login.address));
-        if adds && !stored.is_empty() {
-            return Err(Failure::usage(format!(
-                "secret \"{name}\" in {region} has no login for that registry, only for {}",
-                stored.join(", ")
-            ))
-            .no_effect()
-            .advise(
-                "To add the registry, use --merge with --docker-server. To replace all logins, use \
-                 --from-file, or `pi apply`",
-            ));
+        if adds && !old.registries().is_empty() {
+            return Err(self.no_such_login(region, old));
         }
 
         if old.logins.is_empty() && !dropped.is_empty() {
             return Err(Failure::usage(format!(
-                "secret \"{name}\" in {region} also has a login for {}, and keeping it needs the role \
+                "secret \"{}\" in {region} also has a login for {}, and keeping it needs the role \
                  \"access\"",
+                self.id.name,
                 dropped.join(", ")
             ))
             .no_effect()
@@ -100,35 +96,51 @@ impl Update<'_> {
         Ok(())
     }
 
-    /// Refuses to give a registry another user by accident: one from Docker whom the command does
-    /// not name, or one whom the mark of a personal login would hide from all machines.
-    fn check_owner(&self, region: Region<'_>, old: &OldSecret, login: &LoginInfo<'_>) -> Result {
-        let (name, registry) = (&self.id.name, login.shown());
-        let is_other_user =
-            old.logins.find(login.address).is_some_and(|stored| stored.username != login.username);
-        if is_other_user && self.takes_stored_registries() {
-            return Err(Failure::usage(format!(
-                "Docker's login for {registry} belongs to another user than the one in secret \"{name}\" in \
-                 {region}"
-            ))
-            .no_effect()
-            .advise("Name the registry to update with --docker-server"));
-        }
+    fn no_such_login(&self, region: Region<'_>, old: &OldSecret) -> Failure {
+        Failure::usage(format!(
+            "secret \"{}\" in {region} has no login for that registry, only for {}",
+            self.id.name,
+            old.registries().join(", ")
+        ))
+        .no_effect()
+        .advise(
+            "To add the registry, use --merge with --docker-server. To replace all logins, use --from-file, \
+             or `pi apply`",
+        )
+    }
 
-        let is_new_login = is_other_user || !old.has_registry(login.address);
-        let sets_mark = self.annotations.as_ref().is_some_and(|it| it.as_map().contains_key(PERSONAL_LOGINS));
-        if is_new_login && !sets_mark && Personal::of(&old.secret.annotations).contains(login.address) {
-            return Err(Failure::usage(format!(
-                "secret \"{name}\" in {region} marks its login for {registry} as personal, so no machine \
-                 would get the new one"
-            ))
-            .no_effect()
-            .advise(format!(
-                "Store it in another secret, or add --merge --annotation {PERSONAL_LOGINS}=LIST, with the \
-                 registries whose logins stay personal"
-            )));
+    /// Refuses to give a registry another user, who comes from Docker and whom the command does not
+    /// name.
+    fn check_owner(&self, region: Region<'_>, old: &OldSecret, login: &LoginInfo<'_>) -> Result {
+        if old.logins.find(login.address).is_none_or(|stored| stored.username == login.username) {
+            return Ok(());
         }
-        Ok(())
+        Err(Failure::usage(format!(
+            "Docker's login for {} belongs to another user than the one in secret \"{}\" in {region}",
+            login.shown(),
+            self.id.name
+        ))
+        .no_effect()
+        .advise("Name the registry to update with --docker-server"))
+    }
+
+    /// Refuses a login that the mark of a personal one would hide from all machines. Options may
+    /// give the same user a new password. `new` is the whole new payload.
+    pub(super) async fn check_personal(&self, region: Region<'_>, old: &OldSecret, new: &Payload) -> Result {
+        let Some(given) = &self.given else { return Ok(()) };
+        let logins = logins_of(given.payload.expose())?;
+        let others =
+            logins.iter().filter(|login| self.mode == Mode::Replace || !has_user(&old.logins, login));
+        let addresses = Vec::from_iter(others.map(|login| login.address));
+
+        let change =
+            personal::Change { addresses: &addresses, payload: new, annotations: self.annotations.as_ref() };
+        match change.hidden_login(region, &self.id, &old.secret).await? {
+            Some(HiddenLogin { why, mark }) => Err(Failure::usage(why).no_effect().advise(format!(
+                "Store it in another secret. Or, to share it, add --merge --annotation {PERSONAL_LOGINS}={mark}"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Refuses a password whose login has changed since the command looked it up.

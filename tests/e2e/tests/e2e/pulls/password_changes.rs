@@ -174,15 +174,18 @@ async fn mistype_a_password(fixture: &Fixture) {
     fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
     let typo = format!("--docker-password={}typo", canary::PASSWORD);
     let ca = format!("--registry-ca={}", fixture.registry.ca().display());
+    let server = format!("--docker-server={}", fixture.registry.address());
 
     let refused = async {
-        let ran =
-            fixture.pi.ends(&["secret", "update", "regcred", &typo, "--verify", &ca], Exit::Error).await;
+        let ran = fixture
+            .pi
+            .ends(&["secret", "update", "regcred", &server, &typo, "--verify", &ca], Exit::Error)
+            .await;
         assert!(ran.err.contains("401 Unauthorized"), "{ran:?}");
     };
     pull_during(fixture, "regcred", refused).await;
 
-    fixture.pi.ok(&["secret", "update", "regcred", &typo]).await;
+    fixture.pi.ok(&["secret", "update", "regcred", &server, &typo]).await;
     create_pod(fixture, "waiting", "regcred").await;
     fixture.becomes("waiting", "ImagePullBackOff").await;
 

@@ -57,7 +57,11 @@ async fn a_date_follows_its_password_and_is_listed_when_it_is_near() {
             Exit::Success,
         );
         assert_eq!(date(shell, "later -n other -r eu-west1"), DATE);
-        run(shell, "pi secret update later -n other --docker-password=second", Exit::Success);
+        run(
+            shell,
+            "pi secret update later -n other --docker-server=r.test --docker-password=second",
+            Exit::Success,
+        );
         assert_eq!(date(shell, "later -n other"), "");
         run(shell, "pi secret rollback later -n other", Exit::Success);
         assert_eq!(date(shell, "later -n other"), DATE);
@@ -74,7 +78,7 @@ async fn each_other_write_of_a_login_removes_its_date_with_a_note() {
 
         let store = r#"echo '{"ServerURL": "r.test", "Username": "bob", "Secret": "x"}' | docker-credential-pi store"#;
         for write in [
-            "pi secret update db --docker-password=another",
+            "pi secret update db --docker-server=r.test --docker-password=another",
             &format!("pi secret update db {LOGIN} --merge"),
             &format!("pi --config ci.yaml secret update db {LOGIN}"),
             "pi secret update db --from-file=config.json",

@@ -69,43 +69,33 @@ async fn a_deleted_secret_is_listed_and_its_history_does_not_blame_its_author() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_password_does_not_follow_a_registry_that_another_credential_stored() {
+async fn a_new_password_follows_no_registry_that_the_command_does_not_name() {
     let (cluster, dir, of) = (shared().await.unwrap(), tempfile::tempdir().unwrap(), tenant("moved"));
     let operator = Pi::configured(cluster.dir());
     let user = async |name, roles| operator.create_credential(name, &of, roles, &dir.path().join(name)).await;
     let (alice, ci) = (user("alice", "write,access").await, user("ci", "write").await);
-    let login = |server: &str| format!("--docker-server={server} --docker-username=bob --docker-password=pw");
-    let rotate = async |code| alice.line("secret update db --docker-password=new", code).await;
-
-    // Another credential may change the password, and the spelling of the registry.
-    alice.line(&format!("secret create db {}", login("127.0.0.1:1")), Exit::Success).await;
-    ci.line(&format!("secret update db {}", login("https://127.0.0.1:1/")), Exit::Success).await;
-    let note = "is for https://127.0.0.1:1/ (user bob)";
-    assert!(rotate(Exit::Success).await.contains(note));
-
-    // A later change that keeps the address does not hide the one that replaced it.
-    let move_to = |server: &str| {
+    let file_for = |server: &str| {
         let payload = super::team::payload(&[(server, "pw")]).to_string();
-        format!("secret update db --from-file={}", write_in(dir.path(), "payload.json", &payload))
+        format!("db --from-file={}", write_in(dir.path(), "payload.json", &payload))
     };
-    ci.line(&move_to("127.0.0.1:2"), Exit::Success).await;
-    ci.line(&format!("secret update db {}2", login("127.0.0.1:2")), Exit::Success).await;
-    alice.line("secret rollback db", Exit::Success).await;
-    for more in ["", " --verify", " --docker-username=al", " --docker-username=al --merge"] {
+
+    // The first run of a job is refused, so no later one depends on who has written since.
+    alice.line(&format!("secret create {}", file_for("127.0.0.1:1")), Exit::Success).await;
+    for more in ["", " --verify", " --force", " --docker-username=al", " --docker-username=al --merge"] {
         let refused = alice.line(&format!("secret update db --docker-password=new{more}"), Exit::Usage).await;
-        assert!(refused.contains("ci changed the registry of secret \"db\""), "{refused}");
-        assert!(refused.contains("from https://127.0.0.1:1/ to 127.0.0.1:2"), "{refused}");
+        assert!(refused.contains("add --docker-server=127.0.0.1:1"), "{refused}");
     }
-    alice.line(&move_to("127.0.0.1:1"), Exit::Success).await;
-    rotate(Exit::Success).await;
+    let named = "secret update db --docker-server=127.0.0.1:1 --docker-password";
+    ci.line("secret update db --purge", Exit::Success).await;
+    assert!(alice.line(&format!("{named}=new"), Exit::Success).await.contains("(user bob)"));
 
-    ci.line("secret delete db", Exit::Success).await;
-    ci.line(&format!("secret create db {}", login("127.0.0.1:2")), Exit::Success).await;
-    rotate(Exit::Usage).await;
+    ci.line(&format!("secret update {}", file_for("127.0.0.1:2")), Exit::Success).await;
+    assert!(alice.line(&format!("{named}=newer"), Exit::Usage).await.contains("only for 127.0.0.1:2"));
 
-    // Without the role "access", the default of Docker Hub must already be the secret's registry.
+    // The default, Docker Hub, must already be the secret's registry.
     let by_default = "secret update db --docker-username=al --docker-password=new";
     assert!(ci.line(by_default, Exit::Usage).await.contains("--docker-server is required"));
-    ci.line(&move_to("docker.io"), Exit::Success).await;
+    ci.line(&format!("secret update {}", file_for("docker.io")), Exit::Success).await;
     assert!(ci.line(by_default, Exit::Success).await.contains("the login is for Docker Hub"));
+    alice.line("secret update db --docker-password=newest", Exit::Success).await;
 }

@@ -113,7 +113,9 @@ async fn an_outdated_export_passes_until_its_login_is_replaced() {
     team.admin.line("label secret db team=shop", Exit::Success).await;
     team.pipeline.line(&apply(US), Exit::Success).await;
 
-    team.admin.line("secret update db --all-regions --docker-password=second", Exit::Success).await;
+    team.admin
+        .line("secret update db --all-regions --docker-server=a.test --docker-password=second", Exit::Success)
+        .await;
     for region in [US, EU] {
         assert_has(&team.pipeline.line(&apply(region), Exit::Error).await, &[REPLACED]);
     }
@@ -165,25 +167,29 @@ async fn the_advice_for_a_login_that_looks_wrong_lets_its_manifest_pass() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_whole_new_payload_names_the_login_that_stays_personal() {
+async fn a_manifest_replaces_a_personal_login_only_if_it_sets_the_mark() {
     let team = Team::start("manifest-personal").await;
-    team.create(&payload(&[("a.test", "first")]), "--annotation=secrets.pi/personal-logins=a.test").await;
-    let warning = ["a.test is marked as personal", "--annotation secrets.pi/personal-logins=`"];
+    let hers = payload(&[("a.test", "hers")]);
+    team.create(&hers, "--annotation=secrets.pi/personal-logins=a.test").await;
 
-    let second = payload(&[("a.test", "second")]);
-    assert_has(&send(&team, "apply", &second, Exit::Success).await, &warning);
-    assert!(!send(&team, "apply", &second, Exit::Success).await.contains(warning[0]));
-
-    let file = team.save("payload.json", payload(&[("a.test", "third")]));
-    let update = format!("secret update db --all-regions --from-file={file}");
-    let warned = team.pipeline.line(&update, Exit::Success).await;
-    assert_has(&warned, &warning);
-
-    for advice in warned.split('`').filter(|part| part.starts_with("pi secret update")) {
-        team.pipeline.line(&advice["pi ".len()..], Exit::Success).await;
+    let teams = payload(&[("https://a.test", "teams")]);
+    for verb in VERBS {
+        let refused = send(&team, verb, &teams, Exit::Error).await;
+        assert_has(&refused, &["a.test as personal", "secrets.pi/personal-logins: \"\""]);
+        send(&team, verb, &hers, Exit::Success).await;
     }
-    let fourth = payload(&[("a.test", "fourth")]);
-    assert!(!send(&team, "apply", &fourth, Exit::Success).await.contains(warning[0]));
+    team.assert_passwords(&[("a.test", "hers")]).await;
+
+    // An export has the mark, so an edited one stays personal.
+    for (password, mark) in [("edited", "a.test"), ("teams", "")] {
+        let mut marked = manifest("db", &payload(&[("a.test", password)]));
+        marked["metadata"]["annotations"] = json!({"secrets.pi/personal-logins": mark});
+        let apply = format!("apply --all-regions -f {}", team.save("db.json", marked));
+        let printed = team.pipeline.line(&apply, Exit::Success).await;
+        assert_eq!(printed.contains("a.test is marked as personal"), !mark.is_empty(), "{printed}");
+    }
+    let pulled = team.admin.run_plugin("docker-credential-pi", &["get"], "a.test").await.unwrap();
+    assert_eq!(pulled.json()["Secret"], "teams");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -69,7 +69,7 @@ async fn a_refused_credential_is_stored_by_no_command_in_no_region() {
         format!("{generic} --from-file=.dockerconfigjson={wrong}"),
         format!("secret update db --from-file={wrong}"),
         format!("secret update db --from-file={wrong} --merge"),
-        format!("secret update db --docker-password-file={password}"),
+        format!("secret update db --docker-server={address} --docker-password-file={password}"),
         format!("create -f {both}"),
         format!("apply -f {both}"),
     ] {

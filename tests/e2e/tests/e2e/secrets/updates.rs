@@ -4,7 +4,7 @@ use pi_e2e::command::output_of;
 use pi_e2e::{EU, Exit, Pi, US, assert_has};
 use serde_json::{Value, json};
 
-use super::team::{Team, auth, payload, user};
+use super::team::{Team, auth, payload};
 
 const UPDATE: &str = "secret update db --all-regions";
 
@@ -85,11 +85,6 @@ async fn dockers_private_logins_reach_no_secret() {
         &with_docker(&team, &team.admin, &unrelated, &update, Exit::Usage).await,
         &["(a.test, b.test)"],
     );
-
-    // A renewal job has its own configuration, which names the whole payload.
-    let job = payload(&[("c.test", "token")]);
-    with_docker(&team, &team.pipeline, &job, &format!("{update} --renew"), Exit::Success).await;
-    team.assert_passwords(&[("c.test", "token")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,7 +117,9 @@ async fn the_same_password_keeps_its_date_unless_it_comes_in_a_file() {
     }
 
     let file = team.save("payload.json", logins);
-    for change in [format!("--from-file={file}"), "--docker-password=second".to_owned()] {
+    for change in
+        [format!("--from-file={file}"), "--docker-server=a.test --docker-password=second".to_owned()]
+    {
         team.admin.line("secret update db --expires=2099-03-01", Exit::Success).await;
         team.admin.line(&format!("secret update db {change}"), Exit::Success).await;
         assert_eq!(date().await, Value::Null, "{change}");
@@ -148,34 +145,79 @@ async fn labels_and_annotations_are_dropped_only_on_request_and_those_of_pi_neve
     let metadata = team.metadata().await;
     assert_eq!(metadata["labels"], json!({"new": "3"}));
     assert_eq!(metadata["annotations"], json!({"new": "3", "secrets.pi/personal-logins": "a.test"}));
-
-    // The mark would hide the login of another user.
-    let robot = format!("{UPDATE} --docker-server=a.test --docker-username=robot --docker-password=second");
-    assert_has(&team.admin.line(&robot, Exit::Usage).await, &["as personal"]);
-    team.admin
-        .line(&format!("{robot} --merge --annotation secrets.pi/personal-logins="), Exit::Success)
-        .await;
-    let pulled = team.admin.run_plugin("docker-credential-pi", &["get"], "a.test").await.unwrap();
-    assert_eq!(pulled.json()["Secret"], "second");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_password_follows_no_address_whose_change_the_history_has_lost() {
-    let team = Team::start("update-address").await;
+async fn a_renewal_takes_only_the_secrets_own_registries() {
+    let team = Team::start("update-renew").await;
     team.create(&payload(&[("a.test", "first")]), "").await;
-    let colleague = user(&team.cluster, "colleague", "admin").await;
-    colleague.line(&format!("{UPDATE} --docker-password=second"), Exit::Success).await;
+    let renew = format!("{UPDATE} --from-docker-config --renew");
 
-    let file = team.save("payload.json", payload(&[("other.test", "bait")]));
-    team.pipeline.line(&format!("{UPDATE} --from-file={file}"), Exit::Success).await;
-    team.pipeline.line(&format!("{UPDATE} --purge"), Exit::Success).await;
-    let refused = team.admin.line(&format!("{UPDATE} --docker-password=third"), Exit::Usage).await;
-    assert_has(&refused, &["no history shows who chose the registry other.test", "--docker-server"]);
-    team.assert_passwords(&[("other.test", "bait")]).await;
+    for (pi, token) in [(&team.pipeline, "second"), (&team.admin, "third")] {
+        let docker = payload(&[("a.test", token), ("private.test", "mine")]);
+        with_docker(&team, pi, &docker, &renew, Exit::Success).await;
+        let unrelated = payload(&[("private.test", "mine")]);
+        assert_has(&with_docker(&team, pi, &unrelated, &renew, Exit::Usage).await, &["(a.test)"]);
+        team.assert_passwords(&[("a.test", token)]).await;
+    }
 
-    // The caller's own write confirms the address.
-    team.admin
-        .line(&format!("{UPDATE} --docker-server=other.test --docker-password=third"), Exit::Success)
-        .await;
-    team.admin.line(&format!("{UPDATE} --docker-password=fourth"), Exit::Success).await;
+    // A person moves the secret once, here in only one region. The job still renews that region.
+    let job = payload(&[("b.test", "fourth")]);
+    let moved = format!("secret update db -r {EU} --from-docker-config --renew --docker-server=b.test");
+    with_docker(&team, &team.pipeline, &job, &moved, Exit::Success).await;
+    let job = payload(&[("b.test", "fifth")]);
+    assert_has(&with_docker(&team, &team.pipeline, &job, &renew, Exit::Partial).await, &["only for a.test"]);
+    assert_eq!(team.passwords_in(EU).await, [("b.test".into(), "fifth".into())].into());
+    assert_eq!(team.passwords_in(US).await, [("a.test".into(), "third".into())].into());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_update_hides_a_teams_login_behind_the_mark_of_a_personal_one() {
+    let team = Team::start("update-personal").await;
+    let hers = [("a.test", "hers"), ("b.test", "hers")];
+    team.create(&payload(&hers), "--annotation=secrets.pi/personal-logins=a.test,b.test").await;
+
+    let teams = payload(&[("a.test", "teams")]);
+    let file = format!("--from-file={}", team.save("payload.json", &teams));
+    let robot = "--docker-server=a.test --docker-username=robot --docker-password=teams";
+    let advice = "add --merge --annotation secrets.pi/personal-logins=b.test";
+    for (pi, options) in [
+        (&team.admin, robot),
+        (&team.admin, &file),
+        (&team.pipeline, &file),
+        (&team.pipeline, "--from-docker-config --renew"),
+    ] {
+        for force in ["", " --force"] {
+            let refused =
+                with_docker(&team, pi, &teams, &format!("{UPDATE} {options}{force}"), Exit::Usage).await;
+            assert_has(&refused, &["a.test as personal", advice]);
+        }
+    }
+    team.assert_passwords(&hers).await;
+
+    // Her own password may change, and a repetition of the stored payload passes.
+    let own = format!("{UPDATE} --docker-server=b.test --docker-password=newer");
+    assert_has(&team.admin.line(&own, Exit::Success).await, &["b.test is marked as personal"]);
+    let same = team.save("same.json", payload(&[("a.test", "hers"), ("b.test", "newer")]));
+    team.pipeline.line(&format!("{UPDATE} --from-file={same}"), Exit::Success).await;
+
+    team.admin.line(&format!("{UPDATE} {robot} {}", &advice["add ".len()..]), Exit::Success).await;
+    let pull = async |server| team.admin.run_plugin("docker-credential-pi", &["get"], server).await.unwrap();
+    assert_eq!(pull("a.test").await.json()["Secret"], "teams");
+    assert_eq!(pull("b.test").await.code, Exit::Error);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollback_names_the_teams_login_that_it_restores_as_personal() {
+    let team = Team::start("rollback-personal").await;
+    team.create(&payload(&[("a.test", "teams")]), "").await;
+    let hers = "--docker-server=a.test --docker-password=hers --annotation=secrets.pi/personal-logins=a.test";
+    team.admin.line(&format!("secret update db {hers}"), Exit::Success).await;
+
+    let warned = team.admin.line("secret rollback db", Exit::Success).await;
+    assert_has(&warned, &["a.test is marked as personal"]);
+    let advice = warned.split('`').find_map(|part| part.strip_prefix("pi secret update")).unwrap();
+    team.admin.line(&format!("secret update{advice}"), Exit::Success).await;
+    let pulled = team.admin.run_plugin("docker-credential-pi", &["get"], "a.test").await.unwrap();
+    assert_eq!(pulled.json()["Secret"], "teams");
 }

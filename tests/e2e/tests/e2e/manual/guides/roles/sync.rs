@@ -239,8 +239,9 @@ fn assert_follows(site: &mut Site, region: &str, password: &str) {
 }
 
 fn assert_follows_in(site: &mut Site, namespace: &str, region: &str, password: &str) {
-    let update =
-        format!("pi secret update regcred -n {namespace} -r {region} --docker-password-stdin <<<{password}");
+    let update = format!(
+        "pi secret update regcred -n {namespace} -r {region} --docker-server=registry.example.com --docker-password-stdin <<<{password}"
+    );
     site.must_run(&Reader::admin(), &update);
     await_copy(site, namespace, "regcred", password);
 }

@@ -1,0 +1,76 @@
+//! Keeps a team's login from taking the place of a personal one unnoticed. The secret's annotation
+//! would mark the new login as personal too, so no machine would get it.
+//!
+//! **Invariant:** the way out of a refusal changes the login and its mark together. If the mark
+//! went first, all machines would get the person's password.
+
+use pi_client::secrets::Secret;
+use pi_types::docker_config::{PERSONAL_LOGINS, Personal, personal_registries, same_registry};
+use pi_types::{Annotations, Payload};
+
+use super::guard::Difference;
+use crate::failure::Result;
+use crate::object::Id;
+use crate::session::Region;
+
+/// A change of a secret's logins.
+pub(crate) struct Change<'a> {
+    /// The addresses of the logins that may be a team's.
+    pub addresses: &'a [&'a str],
+    /// The whole new payload.
+    pub payload: &'a Payload,
+    /// The annotations that the user has given.
+    pub annotations: Option<&'a Annotations>,
+}
+
+/// A new login that would be marked as personal.
+pub(crate) struct HiddenLogin {
+    pub why: String,
+    /// The value of [`PERSONAL_LOGINS`] that shares the new logins, and no other.
+    pub mark: String,
+}
+
+impl Change<'_> {
+    /// Finds a new login for an address that `stored` marks as personal. A change that sets the
+    /// mark itself has none.
+    pub(crate) async fn hidden_login(
+        &self,
+        region: Region<'_>,
+        id: &Id,
+        stored: &Secret,
+    ) -> Result<Option<HiddenLogin>> {
+        let sets_mark = self.annotations.is_some_and(|it| it.as_map().contains_key(PERSONAL_LOGINS));
+        let marked = stored.annotations.get(PERSONAL_LOGINS).map_or("", String::as_str);
+        let is_given = |registry: &str| self.addresses.iter().any(|it| same_registry(it, registry));
+        if sets_mark || !personal_registries(marked).any(is_given) {
+            return Ok(None);
+        }
+
+        let difference = Difference::ask(region, id, self.payload).await?;
+        let (hidden, kept): (Vec<_>, Vec<_>) = personal_registries(marked)
+            .partition(|registry| is_given(registry) && difference.changes(registry));
+        Ok(hidden.first().map(|registry| HiddenLogin {
+            why: format!(
+                "secret \"{}\" in {region} marks its login for {registry} as personal, so no machine would get \
+                 the new one",
+                id.name
+            ),
+            mark: kept.join(","),
+        }))
+    }
+}
+
+/// The warning for a change that has stored the logins for `registries`, if one is personal.
+pub(crate) fn warning(secret: &Secret, registries: &[String]) -> Option<String> {
+    let Secret { region, namespace, name, annotations, .. } = secret;
+    let personal = Personal::of(annotations);
+    let registry = registries.iter().find(|it| personal.contains(it))?;
+
+    let others = personal_registries(&annotations[PERSONAL_LOGINS]).filter(|it| !same_registry(it, registry));
+    Some(format!(
+        "the login for {registry} is marked as personal, so only requests that name the secret get it. If it \
+         is the team's, share it: `pi secret update {name} -n {namespace} -r {region} --merge --annotation \
+         {PERSONAL_LOGINS}={}`",
+        Vec::from_iter(others).join(",")
+    ))
+}
