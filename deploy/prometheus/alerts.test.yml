@@ -135,6 +135,18 @@ tests:
       - { eval_time: 20m, alertname: PiRegionAlarm, exp_alerts: [] }
   - interval: 1m
     input_series:
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="REVOCATION_OUTSTANDING"}', values: "2x30" }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PiRegionRevocationOutstanding
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "page" }
+            exp_annotations:
+              summary: "a credential that another region has revoked still works in us"
+              action: "`pi cluster status -r us` names the credential and the command that disables it"
+      - { eval_time: 20m, alertname: PiRegionAlarm, exp_alerts: [] }
+  - interval: 1m
+    input_series:
       - { series: 'pi_region_drained{region="us",node="1",instance="1",job="pi-region"}', values: "1x40" }
     alert_rule_test:
       - eval_time: 31m

@@ -59,7 +59,7 @@ groups:
           alarm!~"NO_QUORUM|NO_LEADER|NODE_SILENT|DATA_LOST|NODE_BEHIND|CHANGES_REFUSED|DRAINED",
           alarm!~"STATES_DIFFER|DISK_FULL|DISK_LOW|AUDIT_FAILS|SEAL_FAILS|PAYLOADS_REFUSED",
           alarm!~"CLOCKS_DIFFER|BACKUP_FAILS|CERTIFICATE_ENDS|CERTIFICATE_UNREADABLE|SEEDS_OUTDATED",
-          alarm!~"SLOW_DISK|SLOW_LINK|SLOW_NODE|LINK_DOWN|KMS_REFUSES_SEED"
+          alarm!~"SLOW_DISK|SLOW_LINK|SLOW_NODE|LINK_DOWN|KMS_REFUSES_SEED|REVOCATION_OUTSTANDING"
           }) > 0
           or max by (region, alarm) (label_replace(pi_region_alarms{alarm="ISSUER_KEYS_MISSING"},
           "alarm", "ISSUER_UNREACHABLE", "", "")) > 0
@@ -185,6 +185,13 @@ groups:
         annotations:
           summary: "a node of {{ $labels.region }} has an encryption seed in memory that its KMS no longer decrypts: a restart may lose every secret"
           action: "restart no node, and follow the advice of `pi cluster status -r {{ $labels.region }}`; see /usr/share/doc/pi-secrets/operating/sealing.md#the-kms-key-was-replaced"
+      - alert: PiRegionRevocationOutstanding
+        expr: max by (region) (pi_region_alarms{alarm="REVOCATION_OUTSTANDING"}) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "a credential that another region has revoked still works in {{ $labels.region }}"
+          action: "`pi cluster status -r {{ $labels.region }}` names the credential and the command that disables it"
       - alert: PiRegionClocksDiffer
         # Each node compares the others' clocks with its own; a pair is named once.
         expr: pi_region_clock_peer_ahead_seconds > 5

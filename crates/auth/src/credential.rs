@@ -5,9 +5,11 @@
 //! **Invariant:** a [`SecretKey`] has no `Debug`, `Display`, `Serialize` or `==`, and is wiped when
 //! dropped. No error quotes one.
 
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
+use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use pi_types::ClusterName;
+use pi_types::revocation::Revocation;
 use zeroize::Zeroizing;
 
 use crate::{AccessKeyId, PublicKey};
@@ -75,11 +77,38 @@ pub fn generate() -> Result<(AccessKeyId, SecretKey), NoRandomness> {
     Ok((AccessKeyId::from_random(random), SecretKey(seed)))
 }
 
+/// Whether the holder of `key` has signed `revocation` for `cluster`.
+pub fn has_signed(key: &PublicKey, revocation: &Revocation, cluster: &ClusterName) -> bool {
+    let verifier = UnparsedPublicKey::new(&ED25519, key.as_bytes());
+    verifier.verify(&revocation.message(cluster), &revocation.signature).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_revocation_is_valid_only_unchanged_with_its_authors_key_in_its_cluster() {
+        let ((author, secret), (target, other)) = (generate().unwrap(), generate().unwrap());
+        let cluster = "prod".parse().unwrap();
+        let signed = crate::jwt::Signer::new(author, &secret).revoke(&cluster, target, 7, false);
+
+        assert!(has_signed(&secret.public_key(), &signed, &cluster));
+        assert!(!has_signed(&other.public_key(), &signed, &cluster));
+        assert!(!has_signed(&secret.public_key(), &signed, &"test".parse().unwrap()));
+
+        let bytes = signed.to_bytes();
+        assert_eq!((bytes.len(), Revocation::from_bytes(&bytes)), (121, Some(signed)));
+        for position in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[position] ^= 1;
+            let changed = Revocation::from_bytes(&changed);
+            assert!(!changed.is_some_and(|it| has_signed(&secret.public_key(), &it, &cluster)), "{position}");
+            assert_eq!(Revocation::from_bytes(&bytes[..position]), None);
+        }
+    }
 
     #[test]
     fn generated_credentials_are_distinct_and_round_trip_as_text() {

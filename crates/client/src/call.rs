@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use pi_auth::AccessKeyId;
 use pi_auth::jwt::Audience;
 use pi_proto::metadata;
 use pi_proto::reason::settles_earlier_attempts;
@@ -20,12 +21,19 @@ use tonic::{Request, Response, Status};
 
 use crate::attempt::{Attempts, Failed, Operation, Undecided, neutral_cause};
 use crate::error::message;
-use crate::{CallOptions, Client, Error};
+use crate::{CallOptions, Client, Credential, Error};
 
 impl Client {
     /// A new id for one mutation. Ids contain a time, corrected by any known skew to the region.
     pub fn new_request_id(&self, region: &str) -> RequestId {
         self.inner.clocks.new_request_id(region)
+    }
+
+    /// Signs the field `revocation` of a request that disables `key`. Send the same bytes to every
+    /// region. Their time is corrected by any known skew to `region`. `None` without a secret key.
+    pub fn sign_revocation(&self, region: &str, key: AccessKeyId, force: bool) -> Option<Vec<u8>> {
+        let Credential::Signer { signer, cluster } = self.credential.as_deref()? else { return None };
+        Some(signer.revoke(cluster, key, self.new_request_id(region).time_ms(), force).to_bytes())
     }
 
     /// Retries a call until it is answered or refused, or its deadline passes.

@@ -9,18 +9,18 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use http::uri::PathAndQuery;
-use pi_proto::frame;
 use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse};
 use pi_runtime::shutdown::Shutdown;
 use pi_runtime::time::{millis, now_ms};
-use prost::Message;
 use tokio::time::Instant;
 
 use crate::config::Nodes;
 use crate::node::Node;
 use crate::region::Region;
+use crate::regions::Regions;
 use crate::view::{POLL_TIMEOUT, PollAnswer, View};
 
+static GET_MEMBERS: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/GetMembers");
 /// Maximum size of a `GetMembers` response.
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
 /// Polls are faster just after the leader is lost, because a crashed one is usually replaced within
@@ -29,7 +29,11 @@ const MEMBERS_BYTES_MAX: usize = 64 * 1024;
 const SPEEDUP: u32 = 10;
 
 /// Follows `region` until shutdown.
-pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Result<()> {
+pub(crate) async fn follow(
+    region: Arc<Region>,
+    regions: Arc<Regions>,
+    shutdown: Shutdown,
+) -> anyhow::Result<()> {
     let mut view = View::default();
     let mut polls = FuturesUnordered::new();
     let mut schedule = Schedule::new(&region.config.nodes);
@@ -37,7 +41,13 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
         let overdue_at = view.next_overdue();
         // Keep polling often while a request waits for a new leader.
         schedule.wants_early_poll |= region.has_waiters();
-        let refresh_at = schedule.next_refresh(region.route().leader.is_available());
+        let has_leader = region.route().leader.is_available();
+        let refresh_at = schedule.next_refresh(has_leader);
+        if regions.are_several() {
+            region.hold.observe(region.name(), has_leader);
+            regions.polled.send_replace(());
+        }
+
         tokio::select! {
             biased;
             () = shutdown.requested() => return Ok(()),
@@ -122,27 +132,14 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
         loaded: Some(region.certificates.loaded()),
     };
     let sent = Instant::now();
-    let mut answer = tokio::time::timeout(POLL_TIMEOUT, get_members(&node, request)).await.ok().flatten();
+    let polling = node.call::<GetMembersResponse>(&GET_MEMBERS, &request, MEMBERS_BYTES_MAX);
+    let mut answer = tokio::time::timeout(POLL_TIMEOUT, polling).await.ok().flatten();
     let other = answer.take_if(|answer| answer.region != region.name());
     region.set_foreign_server(
         &node.address,
         other.map(|other| format!("it belongs to region {}", other.region)),
     );
     (node, answer.map(|members| PollAnswer { members, round_trip: sent.elapsed() }))
-}
-
-/// `None` for any error.
-async fn get_members(node: &Node, request: GetMembersRequest) -> Option<GetMembersResponse> {
-    static PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/GetMembers");
-    let mut frames = node.poll(&PATH, &frame::encode(&request)).await.ok()?.into_body();
-    let mut received = Vec::new();
-    while let Ok(data) = frames.next().await.ok()?.into_data() {
-        received.extend_from_slice(&data);
-        if received.len() > MEMBERS_BYTES_MAX {
-            return None;
-        }
-    }
-    GetMembersResponse::decode(frame::message_of(&received).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
 
     while let Some(node) = search.next_node().await {
         call.update_timeout();
+        call.update_hold();
         let begun = Instant::now();
         let outcome = attempt(call, &node).await;
         call.progress.end_attempt();

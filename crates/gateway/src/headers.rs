@@ -11,6 +11,7 @@ use pi_proto::metadata::{self, AUDITED_ADDRESS, CLIENT_ADDRESS, LEADER, NOT_PROP
 pub(crate) const GRPC_TIMEOUT: HeaderName = HeaderName::from_static(pi_proto::timeout::HEADER);
 pub(crate) const AUTHORIZATION: HeaderName = HeaderName::from_static(metadata::AUTHORIZATION);
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static(metadata::REQUEST_ID);
+pub(crate) const HELD: HeaderName = HeaderName::from_static(metadata::HELD);
 pub(crate) const APPLICATION_GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Headers or a body beyond this size make a request a large one.
@@ -57,7 +58,7 @@ pub(crate) fn for_stream(mut headers: HeaderMap) -> HeaderMap {
 }
 
 /// The headers for the node: the client's `request_id` or a new one, and a few other headers of the
-/// client. Attempts add `grpc-timeout`.
+/// client. Attempts add `grpc-timeout` and [`HELD`].
 pub(crate) fn for_node(mut client: HeaderMap, request_id: Option<HeaderValue>) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(5);
     if let Some(mut authorization) = client.remove(AUTHORIZATION) {

@@ -1,8 +1,9 @@
 //! The gateway: a stateless gRPC proxy between clients and regions.
 //!
 //! Protobuf field 1 of every request names a region. The gateway forwards the bytes to that
-//! region's leader, and retries after failures. It remembers only members and leaders, decrypts no
-//! payload, and leaves authentication to the nodes.
+//! region's leader, and retries after failures. It decrypts no payload, and leaves authentication
+//! to the nodes. It remembers only members, leaders, and the signed revocations that it carries
+//! between regions (`revocations.rs`).
 //!
 //! A request passes `server.rs` (sockets), `service.rs` (limits), `forward/` (retries), `route.rs`
 //! (choice of node) and `node.rs` (connections). `docs/internals/admission.md` shows all limits.
@@ -10,7 +11,8 @@
 //! **Invariants:**
 //! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
 //! - Each region has its own connections, queues, tasks and limits, so a failed one does not slow
-//!   the others. Only the totals of requests, large requests and unread answers are shared.
+//!   the others. Only the totals of requests, large requests and unread answers are shared. A
+//!   region that returns from an outage waits up to 2 s for the others' revocations (`hold.rs`).
 //! - The answer is "nothing changed" only if no attempt can have reached a node that would act on
 //!   it. That includes the earlier attempts of a client's gRPC library (`repeated.rs`).
 //!
@@ -30,6 +32,7 @@ mod forward;
 mod frames;
 mod groups;
 mod headers;
+mod hold;
 mod local;
 mod metrics;
 mod node;
@@ -39,11 +42,13 @@ mod region;
 mod regions;
 mod relay;
 mod repeated;
+mod revocations;
 mod route;
 mod secure;
 mod server;
 mod service;
 mod source;
+mod tasks;
 mod token_limit;
 mod view;
 
@@ -134,7 +139,7 @@ impl Server {
         });
 
         let mut supervisor = Supervisor::new(shutdown.clone());
-        supervisor.spawn("regions", regions::follow_all(regions, draining.clone()));
+        supervisor.spawn("regions", tasks::follow_all(regions, draining.clone()));
         let streams_max = config.limits.streams_per_region_max;
         supervisor
             .spawn("backlogs", Arc::clone(&gateway.clients).limit_backlogs(streams_max, draining.clone()));

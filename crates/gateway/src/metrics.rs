@@ -86,6 +86,8 @@ impl Monitored for Page {
         gauge("region_available", "1 if the region's leader is known and reachable", |region| {
             region.route().leader.is_available().into()
         });
+        let help = "1 while the region must get the other regions' revocations before its leader serves";
+        gauge("region_held", help, |region| region.hold.is_active().into());
         gauge(
             "region_requests_open",
             "Number of requests waiting for their first response from the region",
@@ -153,6 +155,9 @@ impl Monitored for Page {
             let route = region.route();
             let found = match route.state {
                 _ if !route.was_found && region.is_needed_for_readiness() => CheckResult::Unready(NOT_FOUND),
+                _ if region.hold.is_of_startup() => {
+                    CheckResult::Unready("the gateway has just started, and is delivering revocations")
+                }
                 _ if !route.was_found => CheckResult::Warning(NOT_FOUND),
                 State::Ignored => CheckResult::Warning(IGNORED),
                 state if !state.is_reachable() => CheckResult::Warning(UNREACHABLE),

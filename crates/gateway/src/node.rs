@@ -17,6 +17,8 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, Request, Uri, Version};
 use parking_lot::Mutex;
 use pi_net::{Connector, Refused};
+use pi_proto::frame;
+use prost::Message;
 use tokio::sync::Notify;
 
 use crate::config::Nodes;
@@ -112,10 +114,26 @@ impl Node {
         self.send_over(link, path, headers, body, on_connected)
     }
 
-    /// Like [`Node::send`], but always over the same connection.
-    /// If that one breaks, every poll then fails, and not only some.
-    pub(crate) async fn poll(&self, path: &PathAndQuery, body: &Bytes) -> NodeAnswer {
-        self.send_over(&self.links[0], path, &HeaderMap::new(), body, || {}).await
+    /// Makes a call of the gateway itself. `None` for any error, or a response above `bytes_max`.
+    ///
+    /// It always uses the same connection. If that one breaks, every poll fails, and not only some.
+    pub(crate) async fn call<T: Message + Default>(
+        &self,
+        path: &PathAndQuery,
+        request: &impl Message,
+        bytes_max: usize,
+    ) -> Option<T> {
+        let (headers, body) = (HeaderMap::new(), frame::encode(request));
+        let mut frames = self.send_over(&self.links[0], path, &headers, &body, || {}).await.ok()?.into_body();
+
+        let mut received = Vec::new();
+        while let Ok(data) = frames.next().await.ok()?.into_data() {
+            received.extend_from_slice(&data);
+            if received.len() > bytes_max {
+                return None;
+            }
+        }
+        T::decode(frame::message_of(&received).ok()?).ok()
     }
 
     /// Uses the [`Relay`], one stream that carries many small requests, if possible. The slow paths

@@ -19,6 +19,7 @@ use crate::config::{self, Config, ReadyNeeds};
 use crate::contacts::Contacts;
 use crate::fair_share::FairShares;
 use crate::headers::Size;
+use crate::hold::Hold;
 use crate::node::{CONTACT_ID, Node};
 use crate::refusal;
 use crate::route::{Leader, Route, State, contacts_advice};
@@ -40,6 +41,7 @@ pub(crate) struct Region {
     pub(crate) refresh: Notify,
     /// Counts the changes of the leader, for a metric.
     pub(crate) leaders: Leaders,
+    pub(crate) hold: Hold,
     round_robin: AtomicUsize,
     /// A permit for each request that waits for the first message of its answer.
     pub(crate) requests: Semaphore,
@@ -65,6 +67,7 @@ impl Region {
         configured: &config::Region,
         config: &Arc<Config>,
         certificates: &Certificates,
+        hold: Hold,
     ) -> anyhow::Result<Arc<Self>> {
         let (name, limits) = (&configured.name, &config.limits);
         let full = |resource, limit| Refusal::new(&refusal::overloaded(name.as_str(), resource, limit));
@@ -78,6 +81,7 @@ impl Region {
             route: watch::Sender::default(),
             refresh: Notify::new(),
             leaders: Leaders::default(),
+            hold,
             round_robin: AtomicUsize::new(0),
             requests: Semaphore::new(limits.requests_per_region_max),
             token_limits: TokenLimits::new(limits.requests_per_token),

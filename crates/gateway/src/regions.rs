@@ -1,28 +1,27 @@
-//! The regions that a running gateway serves, and their tasks.
+//! The regions that a running gateway serves.
 //!
 //! **Invariant:** a reload adds regions and changes their contacts, but removes none. So an
 //! outdated configuration cannot end a region's requests and watches before a restart.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anyhow::bail;
 use arc_swap::{ArcSwap, Guard};
-use pi_runtime::shutdown::Shutdown;
-use tokio::sync::Notify;
-use tokio::task::JoinSet;
+use tokio::sync::{Notify, watch};
 
 use crate::config::{self, Config};
+use crate::hold::Hold;
 use crate::region::Region;
 use crate::secure::Certificates;
-use crate::{contact_check, follow};
 
 type ByName = BTreeMap<String, Arc<Region>>;
 
 pub(crate) struct Regions {
     by_name: ArcSwap<ByName>,
-    /// Wakes [`follow_all`] after a region was added.
-    added: Notify,
+    /// Wakes `tasks.rs` after a region was added.
+    pub(crate) added: Notify,
+    /// Wakes the tasks of `revocations.rs` after any region's route may have changed.
+    pub(crate) polled: watch::Sender<()>,
     /// The configuration at startup. Its limits also apply to regions that are added later.
     config: Arc<Config>,
     certificates: Certificates,
@@ -30,13 +29,21 @@ pub(crate) struct Regions {
 
 impl Regions {
     pub(crate) fn new(config: Arc<Config>, certificates: Certificates) -> anyhow::Result<Arc<Self>> {
-        let regions = Self { by_name: ArcSwap::default(), added: Notify::new(), config, certificates };
-        regions.config.regions.iter().try_for_each(|region| regions.add(region))?;
+        let (by_name, added, polled) = (ArcSwap::default(), Notify::new(), watch::Sender::default());
+        let regions = Self { by_name, added, polled, config, certificates };
+
+        let hold = if regions.config.regions.len() > 1 { Hold::at_startup } else { Hold::inactive };
+        regions.config.regions.iter().try_for_each(|region| regions.add(region, hold()))?;
         Ok(Arc::new(regions))
     }
 
     pub(crate) fn load(&self) -> Guard<Arc<ByName>> {
         self.by_name.load()
+    }
+
+    /// With one region, the gateway has no revocations to carry, and holds no request.
+    pub(crate) fn are_several(&self) -> bool {
+        self.load().len() > 1
     }
 
     /// Takes the regions and contacts of a reloaded configuration.
@@ -47,7 +54,7 @@ impl Regions {
             if let Some(region) = served.get(name) {
                 region.contacts.lock().replace(new);
                 region.refresh.notify_one();
-            } else if let Err(error) = self.add(new) {
+            } else if let Err(error) = self.add(new, Hold::active()) {
                 tracing::error!(region = name, error = format!("{error:#}"), "cannot add the region");
             } else {
                 tracing::info!(region = name, "added a region");
@@ -62,8 +69,8 @@ impl Regions {
         }
     }
 
-    fn add(&self, configured: &config::Region) -> anyhow::Result<()> {
-        let region = Region::new(configured, &self.config, &self.certificates)?;
+    fn add(&self, configured: &config::Region, hold: Hold) -> anyhow::Result<()> {
+        let region = Region::new(configured, &self.config, &self.certificates, hold)?;
         self.by_name.rcu(|before| {
             let mut after = ByName::clone(before);
             after.insert(region.name().to_owned(), Arc::clone(&region));
@@ -71,31 +78,5 @@ impl Regions {
         });
         self.added.notify_one();
         Ok(())
-    }
-}
-
-/// Runs the tasks of each region, also of those added later, until shutdown. Fails if one ends.
-pub(crate) async fn follow_all(regions: Arc<Regions>, shutdown: Shutdown) -> anyhow::Result<()> {
-    let mut tasks = JoinSet::new();
-    let mut followed = BTreeSet::new();
-    loop {
-        for (name, region) in regions.load().iter() {
-            if followed.insert(name.clone()) {
-                tasks.spawn(contact_check::check(Arc::clone(region), shutdown.clone()));
-                tasks.spawn(follow::follow(Arc::clone(region), shutdown.clone()));
-            }
-        }
-
-        tokio::select! {
-            biased;
-            () = shutdown.requested() => return Ok(()),
-            () = regions.added.notified() => {}
-            Some(ended) = tasks.join_next() => {
-                ended??;
-                if !shutdown.is_requested() {
-                    bail!("a region's task exited unexpectedly");
-                }
-            }
-        }
     }
 }

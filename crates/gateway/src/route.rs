@@ -39,6 +39,10 @@ pub(crate) struct Route {
     pub(crate) state: State,
     /// Whether a node has answered since the gateway started.
     pub(crate) was_found: bool,
+    /// Whether all nodes answer that they belong to no Raft group, as before a bootstrap.
+    pub(crate) is_unformed: bool,
+    /// The field of this name in the last poll that has confirmed a leader.
+    pub(crate) credentials_version: Option<u64>,
     /// The members that do not answer, and since when.
     silent: BTreeMap<u64, Instant>,
     /// The usual round trip to each member that answers.
@@ -136,6 +140,11 @@ impl Route {
         let (earlier, later) = self.nodes.split_at(position);
         let mut candidates = leader.into_iter().chain(later).chain(earlier);
         candidates.find(|node| !avoid.contains(&node.address) && self.is_worth_trying(node))
+    }
+
+    /// The leader, if it is [available](Leader::is_available).
+    pub(crate) fn available_leader(&self) -> Option<&Arc<Node>> {
+        self.leader_node().filter(|_| self.leader.is_available())
     }
 
     /// The member that is believed to lead.

@@ -239,6 +239,8 @@ impl View {
 
     /// Records the members, their leader and the region's state.
     fn update_members(&mut self, region: &Region, route: &mut Route) {
+        route.is_unformed = self.reports.values().all(|it| it.answer.as_ref().is_some_and(is_pristine));
+
         let answers = self.reports.values().filter_map(Report::answered);
         let followed = answers.clone().filter(|(_, answer)| self.groups.follows(answer));
         if let Some(summary) = Summary::of(followed.map(|(node, answer)| (node.id, answer))) {
@@ -248,6 +250,7 @@ impl View {
 
             // Requests should not wait for a leader that only the other nodes name.
             (route.state, route.leader) = if summary.confirmed {
+                route.credentials_version = summary.credentials_version;
                 (State::Open, Leader::Confirmed(summary.leader))
             } else {
                 (State::Leaderless, Leader::Unknown)
@@ -343,6 +346,8 @@ struct Summary<'a> {
     leader: u64,
     /// Whether `leader` itself reports that it leads.
     confirmed: bool,
+    /// From the response of `leader`.
+    credentials_version: Option<u64>,
 }
 
 impl<'a> Summary<'a> {
@@ -353,9 +358,10 @@ impl<'a> Summary<'a> {
             answers.clone().max_by_key(|(_, answer)| (answer.membership_index, answer.nodes.len()))?;
         let leading = answers.clone().filter(|(_, answer)| answer.leader_id != 0);
         let leader = leading.max_by_key(|(_, answer)| answer.term).map_or(0, |(_, answer)| answer.leader_id);
-        let confirmed =
-            leader != 0 && answers.clone().any(|(id, answer)| id == leader && answer.leader_id == leader);
-        Some(Self { members, leader, confirmed })
+        let own =
+            answers.clone().find(|(id, answer)| leader != 0 && *id == leader && answer.leader_id == leader);
+        let credentials_version = own.and_then(|(_, answer)| answer.credentials_version);
+        Some(Self { members, leader, confirmed: own.is_some(), credentials_version })
     }
 }
 

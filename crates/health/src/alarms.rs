@@ -30,6 +30,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let health = &seen.health();
     let mut all = check_region(seen, health, region);
     all.extend(check_changes(seen, health));
+    all.extend(crate::revocations::alarms(seen, health, region));
     all.extend(check_contacts(seen, region));
     all.extend(certificates::check_gateways(seen));
     all.extend(crate::issuers::alarms(seen));

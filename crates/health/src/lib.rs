@@ -26,6 +26,7 @@ mod loaded;
 pub mod plan;
 pub mod quorum;
 mod refusal;
+mod revocations;
 mod slow;
 pub mod states;
 #[cfg(test)]

@@ -140,8 +140,12 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     });
     let clock =
         |ahead_ms: i64| all(&|id, status| status.clock_ms = NOW_MS + if id == 2 { ahead_ms } else { 0 });
-    let table: [(Inspection, &[&str]); 51] = [
+    let table: [(Inspection, &[&str]); 52] = [
         (issuers::changed(|_| {}), &[]),
+        (
+            all(&|_, status| status.outstanding_revocations = vec![Default::default(); 2]),
+            &["REVOCATION_OUTSTANDING 0", "REVOCATION_OUTSTANDING 0"],
+        ),
         (issuers::failing(NOW_MS + 1), &["ISSUER_UNREACHABLE 2"]),
         (issuers::failing(NOW_MS), &["ISSUER_KEYS_MISSING 2"]),
         (issuers::changed(Vec::clear), &["ISSUERS_DIFFER 0"]),

@@ -155,7 +155,12 @@ mod tests {
         };
         let allowed = [
             delete,
-            CommandKind::SetCredentialDisabled { access_key_id: id, disabled: true, keep_an_operator: false },
+            CommandKind::SetCredentialDisabled {
+                access_key_id: id,
+                disabled: true,
+                keep_an_operator: false,
+                signed: None,
+            },
             CommandKind::ReserveNode { above: 3 },
             CommandKind::RetireSeed { seed_id: SeedId::NONE },
         ];

@@ -3,6 +3,7 @@
 mod dry_runs;
 mod limit;
 mod relay;
+mod revocations;
 mod routing;
 mod unsent;
 
@@ -22,6 +23,7 @@ use pi_proto::admin::v1::tenants_server::TenantsServer;
 use pi_proto::methods::unknown_method;
 use pi_proto::nodes::v1::nodes_server::NodesServer;
 use pi_proto::pods::v1::pods_server::PodsServer;
+use pi_proto::raft::v1::revocations_server::RevocationsServer;
 use pi_proto::raft::v1::routing_server::RoutingServer;
 use pi_proto::regions::v1::regions_server::RegionsServer;
 use pi_proto::secrets::v1::audit_server::AuditServer;
@@ -30,7 +32,7 @@ use pi_proto::secrets::v1::readers_server::ReadersServer;
 use pi_proto::secrets::v1::secrets_server::SecretsServer;
 use pi_proto::unary;
 use pi_runtime::shutdown::Shutdown;
-use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
+use pi_types::limits::{CLIENT_MESSAGE_BYTES_MAX, REVOCATION_BYTES_MAX, REVOCATIONS_OFFERED_MAX};
 use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::transport::Server;
@@ -38,6 +40,7 @@ use tonic::transport::Server;
 use self::dry_runs::DryRunService;
 use self::limit::RequestLimit;
 use self::relay::Dispatcher;
+use self::revocations::RevocationService;
 use self::routing::RoutingService;
 use crate::config::Checked;
 use crate::core::Core;
@@ -130,6 +133,12 @@ pub(crate) fn routes(
     let routing = RoutingService { core: core.clone(), operations: operations.clone(), target, shutdown };
     let routing = RoutingServer::new(routing).max_decoding_message_size(CLIENT_MESSAGE_BYTES_MAX);
     routes = routes.add_service(limit.without_limit().around(routing));
+
+    // Nor may an overload keep a revocation from the region.
+    let revocations = RevocationsServer::new(RevocationService { core: core.clone() })
+        .max_decoding_message_size(REVOCATIONS_OFFERED_MAX * REVOCATION_BYTES_MAX);
+    routes = routes.add_service(limit.without_limit().around(revocations));
+
     if config.plain.reflection {
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(pi_proto::FILE_DESCRIPTOR_SET)

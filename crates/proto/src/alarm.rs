@@ -67,6 +67,8 @@ names! {
     IssuerKeysMissing = "ISSUER_KEYS_MISSING",
     /// The nodes are configured with different issuers.
     IssuersDiffer = "ISSUERS_DIFFER",
+    /// A credential that another region has revoked is still enabled in this one.
+    RevocationOutstanding = "REVOCATION_OUTSTANDING",
     /// The nodes' clocks show different times.
     ClocksDiffer = "CLOCKS_DIFFER",
     /// Recent writes failed because of a fault in the region, not in the requests.

@@ -57,6 +57,11 @@ impl Credentials {
         changes.is_multiple_of(2).then_some(CredentialsVersion(changes))
     }
 
+    /// A number that rises with each change of a credential or of its revocation.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
     /// Whether no credential has changed since `then`. If so, any view of the state taken in
     /// between has the same credentials as this copy.
     pub fn unchanged_since(&self, then: CredentialsVersion) -> bool {
@@ -162,6 +167,7 @@ mod tests {
             access_key_id: key(7),
             disabled: true,
             keep_an_operator: false,
+            signed: None,
         };
         let delete = CommandKind::DeleteCredential { access_key_id: key(8), keep_an_operator: false };
         let changed = apply(&mut state, 10_000, vec![disable, delete, put(9), put(5_000)]);

@@ -24,8 +24,8 @@ use crate::{MachineMeta, PodMeta, SecretMeta, Version};
 use credential::StoredCredential;
 use header::Header;
 use records::{
-    AuditHead, Binding, Empty, Events, FeedEntry, IndexedVersion, Manifest, NodeIds, Reserve, Security,
-    SeedUses, Share, StoredSeed,
+    AuditHead, Binding, Empty, Events, FeedEntry, IndexedVersion, Manifest, NodeIds, Reserve, Revoked,
+    Security, SeedUses, Share, StoredSeed,
 };
 use request::Request;
 use tenant::Tenant;
@@ -132,3 +132,11 @@ pub(crate) const VERSION_SHARES: Table<(TenantId, Namespace), Share> =
 /// The requests that each credential made while its tenant was at its limit of `REQUESTS`.
 pub(crate) const RESERVES: Table<AccessKeyId, Reserve> =
     Table::new(0x26, "cannot decode a credential's count of reserved requests");
+
+/// The latest signed revocation of each credential.
+pub(crate) const REVOCATIONS: Table<AccessKeyId, Revoked> =
+    Table::new(0x27, "cannot decode a credential's revocation");
+
+/// The time of the latest revocation among each tenant's deleted credentials.
+pub(crate) const REVOKED_UP_TO: Table<TenantId, i64> =
+    Table::new(0x28, "cannot decode the time of a tenant's last revocation");

@@ -39,6 +39,7 @@ pub mod duration;
 pub mod limits;
 pub mod phrases;
 pub mod pod;
+pub mod revocation;
 pub mod shares;
 pub mod terminal;
 pub mod text;

@@ -209,6 +209,15 @@ pub async fn remove_node(operator: &Client, node_id: u64) -> Result<()> {
 /// The request failed.
 pub async fn create_credential(operator: &Client, grant: Grant, wire: WireGrant) -> Result<KeyFile> {
     let key = KeyFile::generate("holder".parse()?, grant)?;
+    register(operator, &key, wire).await?;
+    Ok(key)
+}
+
+/// Registers an existing access key.
+///
+/// # Errors
+/// The request failed.
+pub async fn register(operator: &Client, key: &KeyFile, wire: WireGrant) -> Result<()> {
     let request = admin::CreateCredentialRequest {
         access_key_id: key.access_key.to_string(),
         public_key: key.public_key().as_bytes().to_vec(),
@@ -217,7 +226,7 @@ pub async fn create_credential(operator: &Client, grant: Grant, wire: WireGrant)
         ..Default::default()
     };
     operator.create_credential(request, CallOptions::default()).await?;
-    Ok(key)
+    Ok(())
 }
 
 /// An operator's client for a region.

@@ -7,6 +7,7 @@ mod certificates;
 mod deadline;
 mod down;
 mod kubelet;
+mod outage;
 mod revocation;
 mod slow;
 mod stage;
@@ -24,7 +25,7 @@ use stage::Stage;
 /// What each step of a scenario did, and the simulated time that it measured.
 pub type Times = Vec<(String, Duration)>;
 
-/// A script for one region of three nodes and a gateway.
+/// A script for one region of three nodes and a gateway. One script has a second region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
     /// How long writes wait when the leader's process is killed.
@@ -45,6 +46,8 @@ pub enum Scenario {
     SyncedSecret,
     /// The time from a credential's revocation to the end of its watches.
     RevokedCredential,
+    /// The time until a region serves again that has missed a revocation during an outage.
+    ReturnedRegion,
     /// How long a gateway with `limits.deadline_max_ms = 300` waits for a watch's first message.
     UnansweredWatch,
     /// How long before their deadlines changes end in a region that is down and 100 ms away.
@@ -93,6 +96,7 @@ impl Scenario {
             Self::WaitingPod => kubelet::create_secrets_late(stage).await,
             Self::SyncedSecret => sync::update_secret(stage).await,
             Self::RevokedCredential => revocation::revoke_credentials(stage).await,
+            Self::ReturnedRegion => outage::revoke_during_outages(stage).await,
             Self::UnansweredWatch => deadline::watch_frozen_region(stage).await,
             Self::DownRegion => down::change_until_deadline(stage).await,
             Self::HangingLeader => slow::stall_leaders(stage).await,
@@ -126,6 +130,7 @@ impl Scenario {
                 | FarGateway
                 | BadGateway
                 | DownRegion
+                | ReturnedRegion
         )
     }
 }

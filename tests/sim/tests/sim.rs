@@ -178,6 +178,13 @@ mod promised_times {
         check("revoked-credential", 3, ..1_000);
     }
 
+    /// The time includes an election, and at most 2 s of waiting for the other region. The scenario
+    /// also checks that no revoked key is served, and that an ordinary election starts no hold.
+    #[test]
+    fn a_returned_region_serves_within_5_s_and_never_a_revoked_key() {
+        check("returned-region", 5, ..=5_000);
+    }
+
     // `docs/operating/sizing.md` states the bounds of the next eight tests.
 
     #[test]

@@ -2,6 +2,8 @@
 //!
 //! It runs behind a [`Proxy`], so that a test can cut its connections to simulate a crash.
 
+mod revocations;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pi_net::{Acceptor, ClientAuth, Security};
 use pi_proto::raft::v1 as raft;
+use pi_proto::raft::v1::revocations_server::RevocationsServer;
 use pi_proto::raft::v1::routing_server::{Routing, RoutingServer};
 use pi_proto::reason;
 use pi_proto::secrets::v1::secrets_server::{Secrets, SecretsServer};
@@ -20,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
+pub use self::revocations::Carried;
 use crate::proxy::{self, Link, Proxy};
 
 /// The node's reaction to one call. A call without a scripted reaction succeeds.
@@ -79,6 +83,8 @@ struct State {
     members: raft::GetMembersResponse,
     poll_delay: Duration,
     polled_from: Vec<SocketAddr>,
+    /// `None` for a node without the service `Revocations`.
+    carried: Option<Carried>,
 }
 
 /// The node. Cheap to clone; it lives as long as the test's runtime.
@@ -110,6 +116,7 @@ impl Fake {
 
         let server = tonic::transport::Server::builder()
             .add_service(SecretsServer::new(fake.clone()))
+            .add_service(RevocationsServer::new(fake.clone()))
             .add_service(RoutingServer::new(fake.clone()));
         let incoming = pi_net::incoming(behind.into(), None, acceptor, "fake");
         tokio::spawn(server.serve_with_incoming(incoming));
@@ -142,6 +149,7 @@ impl Fake {
             membership_index: index,
             group: state.members.group.clone(),
             node_id: self.id,
+            credentials_version: None,
         };
     }
 
@@ -209,6 +217,9 @@ impl Fake {
         };
         let mut state = self.state.lock();
         state.seen.push(seen.clone());
+        if state.carried.is_some() && seen.metadata.contains_key(pi_proto::metadata::HELD) {
+            return (seen, Some(Act::NotLeader(Some(state.members.leader_id).filter(|id| *id != 0))));
+        }
         (seen, state.acts.pop_front())
     }
 
@@ -276,7 +287,9 @@ impl Routing for Fake {
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        Ok(Response::new(self.state.lock().members.clone()))
+        let state = self.state.lock();
+        let credentials_version = state.carried.as_ref().map(|it| it.version);
+        Ok(Response::new(raft::GetMembersResponse { credentials_version, ..state.members.clone() }))
     }
 }
 

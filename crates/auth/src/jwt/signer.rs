@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use aws_lc_rs::signature::Ed25519KeyPair;
 use http::HeaderValue;
 use parking_lot::Mutex;
+use pi_types::ClusterName;
+use pi_types::revocation::Revocation;
 
 use super::codec;
 use super::{Audience, LIFETIME_S_MAX};
@@ -82,6 +84,21 @@ impl Signer {
         let issued_s = now_ms.div_euclid(1_000) - earlier_s;
         let token = codec::sign(&self.access_key_id, &self.pair, audience, issued_s, stamp);
         Token::new(token).expect("base64url and dots are visible ASCII, and names are bounded")
+    }
+
+    /// Signs an order to disable a credential in every region of `cluster`.
+    pub fn revoke(
+        &self,
+        cluster: &ClusterName,
+        access_key_id: AccessKeyId,
+        time_ms: i64,
+        force: bool,
+    ) -> Revocation {
+        let author = self.access_key_id;
+        let mut revocation = Revocation { access_key_id, author, time_ms, force, signature: [0; 64] };
+        let signature = self.pair.sign(&revocation.message(cluster));
+        revocation.signature.copy_from_slice(signature.as_ref());
+        revocation
     }
 
     /// Replaces the correction for a region, and drops the cached token of that region.

@@ -11,7 +11,7 @@ use crate::failure::{Failure, Result};
 pub(super) async fn run(name: &CredentialName, cx: &Context) -> Result {
     let mut session = open(cx.global.region.clone(), cx).await?;
     keep_own_regions(&mut session, cx).await;
-    let (answers, _) = names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session).await?;
+    let answers = names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session).await?.answers;
     let stored = names::only(name, &answers, &session)?;
 
     let grant = grant_of(stored).filter(|grant| grant.binding().is_some());

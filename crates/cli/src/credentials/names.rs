@@ -1,6 +1,7 @@
 //! Finds the credentials that a command line names. Names need not be unique, so a name is accepted
 //! only if exactly one access key has it in the command's regions.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -70,36 +71,41 @@ pub(crate) enum Unanswered {
     Refuse,
     /// Continue without the region, and count it as failed.
     Skip,
+    /// Like `Skip`, and ask the regions even if the command line has only access keys.
+    AlwaysAsk,
 }
 
 /// The credentials of each region that answered.
 pub(crate) type Answers = Vec<(RegionName, Vec<Credential>)>;
 
 /// What [`resolve`] has found.
+#[derive(Default)]
 pub(crate) struct Lookup {
     pub credentials: Vec<Resolved>,
     /// A failure for each name that is unknown or ambiguous.
     pub unresolved: Vec<Failure>,
-    /// Empty if the command line has only access keys.
+    /// Empty if no region was asked.
     pub answers: Answers,
     /// Counts the regions that have not answered.
     pub tally: Tally,
+    /// Whether one of those regions is down, and has not merely refused the caller.
+    pub is_outage: bool,
 }
 
-/// Finds the access keys of `names`. Sends no request if all of them are access keys.
+/// Finds the access keys of `names`. Needs no request if all of them are access keys.
 pub(crate) async fn resolve(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
 ) -> Result<Lookup> {
-    let needs_lookup = names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
-    let (answers, tally) =
-        if needs_lookup { look_up(names, unanswered, session).await? } else { Default::default() };
+    let needs_lookup = unanswered == Unanswered::AlwaysAsk
+        || names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
+    let lookup = if needs_lookup { look_up(names, unanswered, session).await? } else { Lookup::default() };
 
     let find = |name: &CredentialName| match name {
         CredentialName::AccessKey(key) => Ok(Resolved { key: *key, label: key.to_string() }),
         _ => {
-            let credential = only(name, &answers, session)?;
+            let credential = only(name, &lookup.answers, session)?;
             let invalid = |why| Failure::local(format!("the region returned an invalid access key: {why}"));
             Ok(Resolved {
                 key: credential.access_key_id.parse().map_err(invalid)?,
@@ -114,25 +120,28 @@ pub(crate) async fn resolve(
             Err(failure) => unresolved.push(failure),
         }
     }
-    Ok(Lookup { credentials, unresolved, answers, tally })
+    Ok(Lookup { credentials, unresolved, ..lookup })
 }
 
-/// Reads the credentials that `names` could mean. Drops the regions that fail from the session.
+/// Reads the credentials that `names` could mean, and resolves none. Drops the regions that fail
+/// from the session.
 pub(crate) async fn look_up(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
-) -> Result<(Answers, Tally)> {
+) -> Result<Lookup> {
     let tenant = only_tenant(names.iter().map(tenant));
-    let list = async |region: Region<'_>| stored(region, tenant).await;
+    let is_outage = Cell::new(false);
+    let note = |failure: &Failure| is_outage.set(is_outage.get() || failure.retryable());
+    let list = async |region: Region<'_>| stored(region, tenant).await.inspect_err(note);
     let (answers, tally) = session.read_each(list).await;
     if answers.is_empty() {
         return Err(Cause::Counted(tally).into());
     }
 
     session.targets.regions.retain(|region| answers.iter().any(|(answered, _)| answered == region));
-    if tally.failed == 0 || unanswered == Unanswered::Skip {
-        return Ok((answers, tally));
+    if tally.failed == 0 || unanswered != Unanswered::Refuse {
+        return Ok(Lookup { answers, tally, is_outage: is_outage.get(), ..Lookup::default() });
     }
 
     Err(Failure::local("the name could mean another credential in a region that failed")

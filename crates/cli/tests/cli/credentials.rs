@@ -432,8 +432,13 @@ fn a_deletion_during_an_outage_advises_disabling_and_the_advice_works() {
     let [by_name, by_key, in_us] = deletions.map(|it| home.run(&format!("credential delete {it}")));
     assert_eq!([by_name.code, by_key.code, in_us.code], [Exit::Partial, Exit::Partial, Exit::Success]);
 
+    // Without a secret key, nothing travels.
+    for ran in [&by_name, &by_key] {
+        ran.reports("only disables").reports("will not disable").reports("Repeat the command when");
+    }
+    in_us.reports("only if you run `pi credential disable` without -r");
+
     fake.up("eu-west1");
-    follow(by_key);
     follow(in_us);
     let mut revoked = keys[..3].to_vec();
     revoked.sort();

@@ -121,7 +121,7 @@ impl Credentials for Fake {
             let found =
                 stored.get_mut(&message.access_key_id).ok_or_else(|| not_found(&message.access_key_id))?;
             found.disabled = message.disabled;
-            Ok(SetCredentialDisabledResponse { credential: Some(found.clone()) })
+            Ok(SetCredentialDisabledResponse { credential: Some(found.clone()), is_recorded: false })
         })
     }
 

@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use crate::backlog::{AnswerKind, Client};
 use crate::body::{Body, headers_then_trailers, status_trailers, trailers_only};
 use crate::cancel::Progress;
-use crate::headers::{GRPC_TIMEOUT, REQUEST_ID};
+use crate::headers::{GRPC_TIMEOUT, HELD, REQUEST_ID};
 use crate::refusal;
 use crate::region::Region;
 use crate::route::State;
@@ -57,6 +57,15 @@ impl Call<'_> {
             && let Ok(left) = HeaderValue::try_from(pi_proto::timeout::format(deadline - Instant::now()))
         {
             self.headers.insert(GRPC_TIMEOUT, left);
+        }
+    }
+
+    /// Marks the next attempt while the region is held (`hold.rs`).
+    pub(super) fn update_hold(&mut self) {
+        if self.region.hold.is_active() {
+            self.headers.insert(HELD, HeaderValue::from_static("1"));
+        } else {
+            self.headers.remove(HELD);
         }
     }
 

@@ -72,10 +72,14 @@ impl<'a> Search<'a> {
         None
     }
 
-    /// Ends early if another leader appears, or if the region becomes unreachable.
+    /// Ends early if another leader appears, the region becomes unreachable, or its hold ends.
     async fn pause_until(&mut self, retry_at: Instant) {
         let known = self.region.route().leader.id();
-        _ = timeout_at(retry_at, self.region.until_should_leave(known)).await;
+        tokio::select! {
+            biased;
+            _ = timeout_at(retry_at, self.region.until_should_leave(known)) => {}
+            () = self.region.hold.until_released(), if self.region.hold.is_active() => {}
+        }
         self.avoid.clear();
         self.must_pause = false;
     }

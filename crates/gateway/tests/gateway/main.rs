@@ -5,6 +5,7 @@ mod defaults;
 mod floods;
 mod following;
 mod reloading;
+mod revocations;
 mod routing;
 mod support;
 mod tls;

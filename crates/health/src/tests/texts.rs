@@ -1,6 +1,6 @@
 //! Tests that alarms and refusals have the right values, and the remedy for the region's setup.
 
-use pi_proto::admin::v1::{GatewayReport, Loaded};
+use pi_proto::admin::v1::{GatewayReport, Loaded, OutstandingRevocation, RevocationObstacle};
 
 use super::speeds::{cut, status, syncs};
 use super::*;
@@ -50,6 +50,32 @@ fn an_alarm_states_the_measured_values() {
     ] {
         assert_has(&first(&seen), part);
     }
+}
+
+#[test]
+fn an_outstanding_revocation_is_named_with_its_obstacle_and_remedy() {
+    for (obstacle, cause, remedy) in [
+        (RevocationObstacle::UpgradeNotFinal, "not finalized", "`pi cluster upgrade finalize -r eu`"),
+        (RevocationObstacle::AuthorUnknown, "cannot verify the revocation's author BY", "disable KEY`"),
+        (RevocationObstacle::AuthorNotPermitted, "author BY may not", "`pi credential enable KEY -r eu`"),
+        (RevocationObstacle::LastOperator, "last enabled operator", "--operator -r eu"),
+        (RevocationObstacle::Unspecified, "could not write", "other alarms"),
+    ] {
+        let mut seen = three();
+        status(&mut seen, 1).outstanding_revocations = vec![OutstandingRevocation {
+            access_key_id: "KEY".into(),
+            holder: "acme:ci".into(),
+            author_access_key_id: "BY".into(),
+            obstacle: obstacle.into(),
+        }];
+        for part in ["REVOCATION_OUTSTANDING 0: another region has revoked KEY (acme:ci)", cause, remedy] {
+            assert_has(&first(&seen), part);
+        }
+    }
+
+    let mut seen = three();
+    status(&mut seen, 1).outstanding_revocations_omitted = 7;
+    assert_has(&first(&seen), "7 more credentials");
 }
 
 #[test]

@@ -24,6 +24,10 @@ impl Core {
         tenant: Option<&TenantId>,
         kind: CommandKind,
     ) -> Result<Response> {
+        if call.is_held {
+            return Err(self.not_proposed(ProposeError::NotLeader { leader: self.replica.leader() }));
+        }
+
         let command = self.command(call, tenant, kind)?;
         self.check_enough_voters(&command)?;
         self.check_disk_space(&command)?;

@@ -23,6 +23,7 @@ impl Operations {
         let condition = self.condition();
         let reach = self.gateways.reach(self.core.node_id());
         let expiry = self.local.security.expiry().unwrap_or_default();
+        let (outstanding_revocations, outstanding_revocations_omitted) = self.core.outstanding_revocations();
         let status = StatusResponse {
             cluster: self.core.identity().cluster.to_string(),
             region: self.core.region().to_string(),
@@ -69,6 +70,8 @@ impl Operations {
             gateways: self.gateways.loaded(),
             lost_file: self.local.disk.lost_file.lock().iter().map(|path| path.to_string_lossy()).collect(),
             reverted_followers: self.network.reverted_followers(members.term),
+            outstanding_revocations,
+            outstanding_revocations_omitted,
         };
 
         let abilities = self.limits().abilities(&status, self.core.clock().now_ms());

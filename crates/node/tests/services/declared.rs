@@ -96,6 +96,7 @@ async fn no_apply_enables_or_rebinds_a_disabled_credential() {
         access_key_id: key(),
         disabled: true,
         force: false,
+        revocation: Vec::new(),
     };
     node.credentials().set_credential_disabled(operator(disable)).await.unwrap();
 

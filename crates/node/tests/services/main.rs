@@ -29,6 +29,7 @@ mod refusals;
 mod replaced;
 mod restrictions;
 mod retries;
+mod revocations;
 mod sealing;
 mod secrets;
 mod self_service;

@@ -2,6 +2,7 @@
 //! survives.
 
 use bytes::Bytes;
+use pi_types::limits::{REVOCATION_BYTES_MAX, REVOCATIONS_OFFERED_MAX};
 use prost::Message as _;
 use tonic::Code;
 
@@ -25,10 +26,11 @@ fn methods() -> Vec<String> {
 #[tokio::test]
 async fn every_rpc_refuses_malformed_and_oversized_messages() {
     let node = Harness::start().await;
-    let oversized = {
-        // A valid message: an unknown field of 300,000 bytes.
-        let mut bytes = vec![0xfa, 0x3f, 0xe0, 0xa7, 0x12];
-        bytes.resize(bytes.len() + 300_000, b'x');
+    // A valid message: an unknown field of this length.
+    let message_of = |length: usize| {
+        let mut bytes = vec![0xfa, 0x3f];
+        prost::encode_length_delimiter(length, &mut bytes).unwrap();
+        bytes.resize(bytes.len() + length, b'x');
         Bytes::from(bytes)
     };
     let truncated = Bytes::from_static(b"\x0a\xff\x01abc");
@@ -37,6 +39,9 @@ async fn every_rpc_refuses_malformed_and_oversized_messages() {
     let methods = methods();
     assert!(methods.len() > 25, "{methods:?}");
     for method in &methods {
+        let takes_lists = method.starts_with("/pi.raft.v1.Revocations/");
+        let oversized =
+            message_of(if takes_lists { REVOCATIONS_OFFERED_MAX * REVOCATION_BYTES_MAX } else { 300_000 });
         for (what, bytes) in [
             ("oversized", &oversized),
             ("truncated", &truncated),

@@ -128,7 +128,7 @@ fn security_kind() -> impl Strategy<Value = CommandKind> {
         put,
         (access_key(), any::<bool>(), any::<bool>()).prop_map(
             |(access_key_id, disabled, keep_an_operator)| {
-                CommandKind::SetCredentialDisabled { access_key_id, disabled, keep_an_operator }
+                CommandKind::SetCredentialDisabled { access_key_id, disabled, keep_an_operator, signed: None }
             }
         ),
         (access_key(), roles())

@@ -207,6 +207,7 @@ pub fn disable_credential() -> Command {
         access_key_id: access_key(),
         disabled: true,
         keep_an_operator: false,
+        signed: None,
     })
 }
 

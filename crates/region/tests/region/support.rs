@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A directory with a node's configuration `node.toml` and its key file `seal-keys`.
 pub struct Machine {
     dir: TempDir,
-    member: Member,
+    pub member: Member,
 }
 
 impl Machine {

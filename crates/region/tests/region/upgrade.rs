@@ -6,15 +6,18 @@ use pi_auth::jwt::Signer;
 use pi_client::admin::create_credential_request::Grant;
 use pi_client::admin::{
     CreateCredentialRequest, FinalizeUpgradeRequest, GetCallerRequest, OperatorGrant, RestrictedGrant,
-    Restrictions, Role, SetHistoryRequest, TenantGrant,
+    Restrictions, Role, SetCredentialDisabledRequest, SetHistoryRequest, TenantGrant,
 };
 use pi_client::secrets::{
     AccessImageRequest, AccessRequest, GetRequest, RollbackRequest, Secret, UpdateRequest,
 };
 use pi_client::{CallOptions, Client, Credential, Error};
+use pi_proto::raft::v1::DeliverRevocationsRequest;
+use pi_proto::raft::v1::revocations_client::RevocationsClient;
 use pi_test_support::retry;
 use pi_types::docker_config::with_date;
 use tonic::Code;
+use tonic::transport::Channel;
 
 use crate::support::{Machine, Node, REGION, payload};
 
@@ -201,5 +204,50 @@ async fn creators_and_marks_of_date_changes_need_a_finalized_upgrade() {
     undo_after_date_changes(good.revision, "two").await.unwrap();
     let access = AccessRequest { name: "old".into(), ..Default::default() };
     assert_eq!(node.acme.access(access, CallOptions::default()).await.unwrap().payload, payload("good"));
+    node.stop();
+}
+
+#[tokio::test]
+async fn a_signed_revocation_always_disables_but_travels_only_after_a_finalized_upgrade() {
+    let machine = Machine::new();
+    let (node, _) = upgraded_from(&machine, "10").await;
+    let create_operator = async || {
+        let (id, secret) = pi_auth::credential::generate().unwrap();
+        let request = CreateCredentialRequest {
+            access_key_id: id.to_string(),
+            public_key: secret.public_key().as_bytes().to_vec(),
+            principal: "ops".into(),
+            grant: Some(Grant::Operator(OperatorGrant {})),
+            ..Default::default()
+        };
+        node.operator.create_credential(request, CallOptions::default()).await.unwrap();
+        let (signer, cluster) = (Arc::new(Signer::new(id, &secret)), "pi".parse().unwrap());
+        (id, node.operator.with_credential(Credential::Signer { signer, cluster }))
+    };
+    let works =
+        async |it: &Client| it.get_caller(GetCallerRequest::default(), CallOptions::default()).await.is_ok();
+    let (_, author) = create_operator().await;
+
+    let (id, holder) = create_operator().await;
+    let request = SetCredentialDisabledRequest {
+        access_key_id: id.to_string(),
+        disabled: true,
+        revocation: author.sign_revocation(REGION, id, false).unwrap(),
+        ..Default::default()
+    };
+    assert!(!author.set_credential_disabled(request, CallOptions::default()).await.unwrap().is_recorded);
+    assert!(!works(&holder).await);
+
+    let (id, holder) = create_operator().await;
+    let revocations = vec![author.sign_revocation(REGION, id, false).unwrap().into()];
+    let request = DeliverRevocationsRequest { region: REGION.into(), revocations, gateway_id: 1 };
+    let address = format!("http://{}", machine.member.client_address);
+    let mut gateway = RevocationsClient::new(Channel::from_shared(address).unwrap().connect_lazy());
+    assert_eq!(gateway.deliver_revocations(request.clone()).await.unwrap().into_inner().outstanding, [0]);
+    assert!(works(&holder).await);
+
+    finalize(&node).await;
+    assert!(gateway.deliver_revocations(request).await.unwrap().into_inner().outstanding.is_empty());
+    assert!(!works(&holder).await);
     node.stop();
 }

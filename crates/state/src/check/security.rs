@@ -10,12 +10,13 @@ use pi_types::limits::{
     AUDIT_HEADS_MAX, CREDENTIALS_MAX, CREDENTIALS_PER_TENANT_MAX, NODE_IDS_RESERVED_MAX, SEEDS_MAX,
     WRAPPED_SEED_BYTES_MAX,
 };
+use pi_types::revocation::Revocation;
 
 use super::{Census, ensure};
-use crate::keys::records::{NodeIds, Security, SeedUses};
+use crate::keys::records::{NodeIds, Revoked, Security, SeedUses};
 use crate::keys::{
-    AUDIT_HEADS, CREDENTIALS, DELETED_OPERATORS, NODE_IDS, RESERVES, SECURITY, SEED_USES, SEEDS,
-    TENANT_CREDENTIALS,
+    AUDIT_HEADS, CREDENTIALS, DELETED_OPERATORS, NODE_IDS, RESERVES, REVOCATIONS, REVOKED_UP_TO, SECURITY,
+    SEED_USES, SEEDS, TENANT_CREDENTIALS,
 };
 use crate::{Fatal, Read};
 
@@ -92,7 +93,22 @@ fn check_credentials(state: &dyn Read, counted: u32, census: &mut Census) -> Res
     let reserves = RESERVES.each(state, |key, id, _| {
         ensure(CREDENTIALS.contains(state, id)?, key, "a deleted credential still has reserved requests")
     })?;
-    Ok(found + indexed + reserves)
+    Ok(found + indexed + reserves + check_revocations(state)?)
+}
+
+fn check_revocations(state: &dyn Read) -> Result<u64, Fatal> {
+    let revocations = REVOCATIONS.each(state, |key, id, Revoked { time_ms, signed }| {
+        let credential = CREDENTIALS.get(state, id)?.map(|stored| stored.with_id(id));
+        ensure(credential.is_some(), key, "a deleted credential still has a revocation")?;
+        if signed.is_empty() {
+            return Ok(());
+        }
+
+        let named = Revocation::from_bytes(&signed).map(|it| (it.access_key_id, it.time_ms));
+        ensure(named == Some((id, time_ms)), key, "a revocation does not match its record")?;
+        ensure(credential.is_some_and(|it| it.disabled), key, "an enabled credential has a revocation")
+    })?;
+    Ok(revocations + REVOKED_UP_TO.each(state, |_, _, _| Ok(()))?)
 }
 
 fn check_seeds(

@@ -24,6 +24,23 @@ impl<C> Decode<'_, C> for Empty {
     }
 }
 
+/// A credential's latest signed revocation.
+#[derive(Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Revoked {
+    /// Carried revocations up to this time change nothing.
+    #[n(0)]
+    pub time_ms: i64,
+    /// The revocation's bytes. Empty once it is withdrawn.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub signed: Vec<u8>,
+}
+
+impl Revoked {
+    pub(crate) const fn withdrawn(time_ms: i64) -> Self {
+        Self { time_ms, signed: Vec::new() }
+    }
+}
+
 /// What happened to a secret or a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]

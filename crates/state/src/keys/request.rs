@@ -107,6 +107,8 @@ pub(crate) fn target(command: &Command) -> Option<RequestTarget<'_>> {
         ApplyCredential { credential, .. } => {
             (Method::ApplyCredential, "", credential.access_key_id.as_str())
         }
+        // Its time makes a carried revocation safe to repeat.
+        SetCredentialDisabled { signed: Some(signed), .. } if signed.is_carried => return None,
         SetCredentialDisabled { access_key_id, disabled, .. } => {
             let direction = if *disabled { "disabled" } else { "enabled" };
             (Method::SetCredentialDisabled, direction, access_key_id.as_str())

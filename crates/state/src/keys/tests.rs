@@ -52,9 +52,16 @@ proptest! {
         assert_keys(SECURITY, &[(), ()], |()| ());
         assert_keys(TENANTS, &scopes, |tenant| tenant.as_ref());
         assert_keys(CREDENTIALS, &access_keys, |id| *id);
+        assert_keys(REVOCATIONS, &access_keys, |id| *id);
         assert_keys(SEEDS, &seeds, |id| *id);
         assert_keys(AUDIT_HEADS, &nodes, |id| *id);
         assert_keys(MACHINES, &machines, |name| name);
+    }
+
+    #[test]
+    fn revocations(tenants in two(arbitrary::tenant()), time_ms: i64, signed: Vec<u8>) {
+        assert_keys(REVOKED_UP_TO, &tenants, |tenant| tenant);
+        assert_round_trip(Revoked { time_ms, signed });
     }
 
     #[test]

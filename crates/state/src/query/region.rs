@@ -1,11 +1,13 @@
 //! Reads of the region's own records: credentials, encryption seeds, audit log heads and node ids.
 
 use pi_types::credential::{AccessKeyId, CredentialRecord};
+use pi_types::revocation::Revocation;
 use pi_types::{SeedId, TenantId};
 
 use crate::keys::records::{AuditHead, NodeIds, SeedUses, StoredSeed};
 use crate::keys::{
-    AUDIT_HEADS, CREDENTIALS, DELETED_OPERATORS, NODE_IDS, SECURITY, SEED_USES, SEEDS, TENANT_CREDENTIALS,
+    AUDIT_HEADS, CREDENTIALS, DELETED_OPERATORS, NODE_IDS, REVOCATIONS, SECURITY, SEED_USES, SEEDS,
+    TENANT_CREDENTIALS,
 };
 use crate::{Fatal, Read, WrappedSeed};
 
@@ -52,6 +54,27 @@ pub fn credential(state: &dyn Read, id: &AccessKeyId) -> Result<Option<Credentia
 /// Whether this is the access key of a deleted operator, which can never be used again.
 pub fn credential_was_deleted(state: &dyn Read, id: &AccessKeyId) -> Result<bool, Fatal> {
     DELETED_OPERATORS.contains(state, *id)
+}
+
+/// The time of the credential's latest signed revocation, even if that was withdrawn.
+pub fn last_revoked_ms(state: &dyn Read, id: &AccessKeyId) -> Result<Option<i64>, Fatal> {
+    Ok(REVOCATIONS.get(state, *id)?.map(|it| it.time_ms))
+}
+
+/// The credential's signed revocation, unless it was withdrawn.
+pub fn revocation(state: &dyn Read, id: &AccessKeyId) -> Result<Option<Revocation>, Fatal> {
+    Ok(REVOCATIONS.get(state, *id)?.and_then(|it| Revocation::from_bytes(&it.signed)))
+}
+
+/// A page of the revocations that are not withdrawn, by access key, and whether more follow.
+pub fn revocations(
+    state: &dyn Read,
+    after: Option<AccessKeyId>,
+    limit: usize,
+) -> Result<(Vec<Revocation>, bool), Fatal> {
+    REVOCATIONS
+        .after(after)
+        .page(state, limit, |key, value| Ok(Revocation::from_bytes(&REVOCATIONS.decode(key, value)?.signed)))
 }
 
 /// A page of credentials, and whether more follow.

@@ -8,6 +8,7 @@ mod model;
 mod properties;
 mod queries;
 mod region;
+mod revocations;
 mod rights;
 mod scripts;
 mod stored_bytes;

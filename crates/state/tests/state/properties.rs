@@ -7,7 +7,7 @@ use pi_state::{CommandKind, NEWEST_FORMAT, PodReport, SealedPayload};
 use pi_types::docker_config::Summary;
 use pi_types::{Namespace, Uid};
 
-use crate::region::{create, create_with, delete, put_credential, redate, update, user};
+use crate::region::{self, create, create_with, delete, put_credential, redate, update, user};
 use crate::support::{access_key, parse, payload, uid};
 
 fn report(instance: Option<Uid>) -> CommandKind {
@@ -32,6 +32,7 @@ fn a_command_needs_the_first_format_that_can_express_it() {
         (put_credential(1, user("acme", "pull,manage")), 8, Refused),
         (revoke(false), 2, Allowed),
         (revoke(true), 8, Allowed),
+        (region::revoke(1, 2, 3, false), 11, Allowed),
         (report(None), 3, Refused),
         (report(Some(uid(1))), 4, Refused),
         (CommandKind::RaiseFormat { format: 2 }, 5, Allowed),

@@ -3,9 +3,10 @@
 use pi_state::memory::MemoryState;
 use pi_state::{
     Applied, Caller, Command, CommandKind, NEWEST_FORMAT, NewCredential, NewPod, Outcome, Proposers, Reject,
-    SealedPayload, Txn,
+    SealedPayload, Signed, Txn,
 };
 use pi_types::credential::{Grant, PublicKey};
+use pi_types::revocation::Revocation;
 use pi_types::{Annotations, Labels, Namespace};
 
 use crate::support::{EPOCH_MS, access_key, command, parse, payload, request_id, uid};
@@ -139,6 +140,23 @@ pub fn put_credential(number: u64, grant: Grant) -> CommandKind {
         principal: parse("alice"),
         grant,
     })
+}
+
+/// Disables the credential `number` with a revocation of the credential `author`.
+pub fn revoke(number: u64, author: u64, time_ms: i64, is_carried: bool) -> CommandKind {
+    let (access_key_id, author) = (access_key(number), access_key(author));
+    let revocation = Revocation { access_key_id, author, time_ms, force: false, signature: [7; 64] };
+    let signed = Some(Box::new(Signed { revocation, is_carried }));
+    CommandKind::SetCredentialDisabled { access_key_id, disabled: true, keep_an_operator: true, signed }
+}
+
+pub fn set_disabled(number: u64, disabled: bool) -> CommandKind {
+    let access_key_id = access_key(number);
+    CommandKind::SetCredentialDisabled { access_key_id, disabled, keep_an_operator: false, signed: None }
+}
+
+pub fn delete_credential(number: u64) -> CommandKind {
+    CommandKind::DeleteCredential { access_key_id: access_key(number), keep_an_operator: false }
 }
 
 /// The grant of a tenant's user with these roles.

@@ -143,6 +143,7 @@ fn a_tenant_revokes_any_of_its_credentials_but_gives_none_more_than_its_own_righ
         access_key_id: access_key(number),
         disabled,
         keep_an_operator: false,
+        signed: None,
     };
     let set_roles =
         |roles| CommandKind::SetCredentialRoles { access_key_id: access_key(2), roles: parse(roles) };
@@ -177,7 +178,12 @@ fn a_declared_credential_gets_new_roles_and_only_on_request_new_restrictions() {
         let access_key_id = stored.access_key_id;
         region.run(
             "acme",
-            CommandKind::SetCredentialDisabled { access_key_id, disabled, keep_an_operator: false },
+            CommandKind::SetCredentialDisabled {
+                access_key_id,
+                disabled,
+                keep_an_operator: false,
+                signed: None,
+            },
         );
         region.now_ms += 5;
         let refusal =

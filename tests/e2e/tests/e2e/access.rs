@@ -13,5 +13,6 @@ mod oidc;
 mod operators;
 mod restricted;
 mod resume;
+mod revocations;
 mod sign_on;
 mod tls;

@@ -30,6 +30,8 @@ use crate::network::{self, COARSE_TICK, machine};
 use crate::{operator, seeded, world};
 
 pub const REGION: &str = "us-central1";
+/// The second region of [`Scenario::ReturnedRegion`]. Its only node is the last host.
+const OTHER_REGION: &str = "eu-west1";
 pub const TENANT: &str = "acme";
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(127, 0, 9, 1);
 /// The further gateways of [`Scenario::BadGateway`] and [`Scenario::DownRegion`].
@@ -78,7 +80,10 @@ pub fn run(scenario: Scenario, seed: u64) -> Result<Times> {
 
     let mut machines = machines(scenario)?;
     let contacts = machines.iter().take(NODES.into()).map(Machine::client_address).collect();
-    let mut gateway = hosts::gateway_config(GATEWAY, vec![(REGION.parse()?, contacts)]);
+    let mut regions = vec![(REGION.parse()?, contacts)];
+    let others = machines.iter().filter(|it| it.region.as_str() != REGION);
+    regions.extend(others.map(|it| (it.region.clone(), vec![it.client_address()])));
+    let mut gateway = hosts::gateway_config(GATEWAY, regions);
     let mut ca = None;
     match scenario {
         Scenario::ReplacedCertificates | Scenario::FarGateway => {
@@ -123,7 +128,7 @@ pub fn run(scenario: Scenario, seed: u64) -> Result<Times> {
     }
 }
 
-/// The initial nodes, and the spare machines that the scenario needs.
+/// The initial nodes, and the further machines that the scenario needs.
 fn machines(scenario: Scenario) -> Result<Vec<Machine>> {
     let region: RegionName = REGION.parse()?;
     let spares = if matches!(scenario, Scenario::ChangedMembers | Scenario::LostJoin) { 2 } else { 0 };
@@ -137,7 +142,13 @@ fn machines(scenario: Scenario) -> Result<Vec<Machine>> {
         tls: None,
         ended: Arc::default(),
     };
-    Ok((1..=NODES + spares).map(machine).collect())
+
+    let mut all = Vec::from_iter((1..=NODES + spares).map(&machine));
+    if scenario == Scenario::ReturnedRegion {
+        let (region, id) = (OTHER_REGION.parse()?, Arc::new(AtomicU64::new(1)));
+        all.push(Machine { region, id, ..machine(NODES + 1) });
+    }
+    Ok(all)
 }
 
 fn simulation(scenario: Scenario, seed: u64) -> Sim<'static> {

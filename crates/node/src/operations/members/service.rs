@@ -33,6 +33,7 @@ use crate::address::is_host_and_port;
 use crate::core::{Call, Reply, serve};
 use crate::operations::Operations;
 use crate::operations::status::wire_member;
+use crate::validate::Freshness;
 use crate::{Failure, Result};
 
 /// The pause before retrying a step that conflicted with another membership change.
@@ -85,10 +86,12 @@ impl Members for Operations {
 
 impl Operations {
     /// Works without a leader or a majority, because operators need it most during an outage.
-    async fn report(&self, _: &mut Call, _: InspectRegionRequest) -> Result<InspectRegionResponse> {
+    async fn report(&self, call: &mut Call, _: InspectRegionRequest) -> Result<InspectRegionResponse> {
         if self.core.is_pristine() {
             return Err(Kind::NotBootstrapped(()).into());
         }
+        // Before the gateway's delivery, the alarms would lack the outstanding revocations.
+        self.core.check_not_held(call, Freshness::Stale)?;
         Ok(self.describe_region(self.inspect().await))
     }
 

@@ -72,7 +72,7 @@ impl Holder {
 
     pub fn disabled_request(&self, disabled: bool) -> SetCredentialDisabledRequest {
         let (region, access_key_id) = (REGION.into(), self.id.to_string());
-        SetCredentialDisabledRequest { region, access_key_id, disabled, force: false }
+        SetCredentialDisabledRequest { region, access_key_id, disabled, ..Default::default() }
     }
 
     pub fn delete_request(&self) -> DeleteCredentialRequest {

@@ -2,6 +2,8 @@
 //!
 //! Fields of the same type have different values here, so that swapping two changes the bytes.
 
+use pi_types::revocation::Revocation;
+
 use super::*;
 
 fn parse<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
@@ -79,7 +81,12 @@ fn security() -> Vec<CommandKind> {
         put(Grant::Tenant { tenant: parse("other"), roles: Roles::NONE.with(Role::Puller) }),
         put(Grant::Kubelet { node_name: parse("m1"), region: parse("eu-west1") }),
         put(Grant::Operator),
-        CommandKind::SetCredentialDisabled { access_key_id, disabled: true, keep_an_operator: false },
+        CommandKind::SetCredentialDisabled {
+            access_key_id,
+            disabled: true,
+            keep_an_operator: false,
+            signed: None,
+        },
         CommandKind::SetCredentialRoles { access_key_id, roles: Roles::NONE.with(Role::Accessor) },
         CommandKind::SetCredentialRoles { access_key_id, roles: Roles::NONE.with(Role::Puller) },
         CommandKind::DeleteCredential { access_key_id, keep_an_operator: false },
@@ -199,12 +206,32 @@ fn date_changes() -> Vec<CommandKind> {
     kinds
 }
 
+/// A revocation with its author's request, and one from another region.
+fn revocations() -> Vec<CommandKind> {
+    let [access_key_id, author] = [[1; 20], [2; 20]].map(AccessKeyId::from_random);
+    let revoke = |force: bool, is_carried| {
+        let revocation = Revocation { access_key_id, author, time_ms: 3, force, signature: [4; 64] };
+        let signed = Some(Box::new(pi_state::Signed { revocation, is_carried }));
+        CommandKind::SetCredentialDisabled { access_key_id, disabled: true, keep_an_operator: !force, signed }
+    };
+    vec![revoke(false, false), revoke(true, true)]
+}
+
 /// One command for each line of `golden.txt`, in order. Add new ones at the end: the callers are
 /// assigned in turn, so an insertion would change the bytes of later commands.
 fn commands() -> impl Iterator<Item = Command> {
     let callers = [Caller::Insecure, Caller::Node, Caller::Credential(AccessKeyId::from_random([0; 20]))];
-    let kinds =
-        [secrets(false), secrets(true), security(), pods(), history(), declared(), date_changes()].concat();
+    let kinds = [
+        secrets(false),
+        secrets(true),
+        security(),
+        pods(),
+        history(),
+        declared(),
+        date_changes(),
+        revocations(),
+    ]
+    .concat();
     kinds
         .into_iter()
         .zip(callers.into_iter().cycle())
@@ -223,4 +250,24 @@ fn every_command_keeps_its_bytes() {
         assert_eq!(fingerprint(&decode_command(&bytes).unwrap()), fingerprint(&command));
     }
     assert_eq!(golden.next(), None);
+}
+
+#[test]
+fn a_revocation_that_does_not_match_its_command_is_refused() {
+    use pi_proto::raft::v1::{self as wire, command::Kind};
+    use prost::Message as _;
+
+    let changes: [fn(&mut wire::SetCredentialDisabled); 4] = [
+        |it| it.disabled = false,
+        |it| it.access_key_id = AccessKeyId::from_random([2; 20]).to_string(),
+        |it| it.revocation.truncate(120),
+        |it| it.revocation.clear(),
+    ];
+    let carried = encoded(&command_of(revocations().remove(1)));
+    for change in changes {
+        let mut command = wire::Command::decode(&carried[..]).unwrap();
+        let Some(Kind::SetCredentialDisabled(set)) = &mut command.kind else { panic!("{command:?}") };
+        change(set);
+        assert!(decode_command(&command.encode_to_vec()).is_err(), "{command:?}");
+    }
 }

@@ -187,7 +187,7 @@ impl Model {
 
             PutCredential(new) => self.put_credential(new),
             ApplyCredential { credential, replace } => self.apply_credential(credential, *replace),
-            SetCredentialDisabled { access_key_id, disabled: true, keep_an_operator: true }
+            SetCredentialDisabled { access_key_id, disabled: true, keep_an_operator: true, .. }
             | DeleteCredential { access_key_id, keep_an_operator: true }
                 if self.enabled_operators() == [*access_key_id] =>
             {

@@ -268,6 +268,7 @@ impl View<'_> {
                 access_key_id: access_key_of(holder),
                 disabled,
                 keep_an_operator: !force && self.model.log_format >= KEEPS_AN_OPERATOR,
+                signed: None,
             },
             Step::SetCredentialRoles { holder, roles } => CommandKind::SetCredentialRoles {
                 access_key_id: access_key_of(holder),

@@ -541,6 +541,7 @@ fn region_wide_kind(method: &str, args: &mut ArgumentConsumer<'_>) -> Result<Com
             access_key_id,
             disabled: method == "disable",
             keep_an_operator: args.take_key("keep").is_some(),
+            signed: None,
         },
         "roles" => CommandKind::SetCredentialRoles {
             access_key_id,

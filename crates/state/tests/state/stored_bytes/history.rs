@@ -76,8 +76,18 @@ impl History {
             }));
         }
         let access_key_id = access_key(1);
-        self.apply(Kind::SetCredentialDisabled { access_key_id, disabled: true, keep_an_operator: false });
-        self.apply(Kind::SetCredentialDisabled { access_key_id, disabled: false, keep_an_operator: false });
+        self.apply(Kind::SetCredentialDisabled {
+            access_key_id,
+            disabled: true,
+            keep_an_operator: false,
+            signed: None,
+        });
+        self.apply(Kind::SetCredentialDisabled {
+            access_key_id,
+            disabled: false,
+            keep_an_operator: false,
+            signed: None,
+        });
         self.apply(Kind::SetCredentialRoles { access_key_id, roles: parse("read") });
         self.apply(Kind::DeleteCredential { access_key_id, keep_an_operator: false });
         self.apply(Kind::DeleteCredential { access_key_id: access_key(3), keep_an_operator: false });

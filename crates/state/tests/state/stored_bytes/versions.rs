@@ -1,15 +1,17 @@
 //! Compares the bytes of earlier payloads (kept for rollbacks), of their index, and of the answers
 //! about them with `versions.txt`. Nodes of different releases must store equal bytes.
-//! `format_10.txt` has the fields that log format 10 added to payloads and credentials.
+//! `format_10.txt` has the fields that log format 10 added to payloads and credentials, and
+//! `revocations.txt` the signed revocations of log format 11.
 
 use pi_state::memory::MemoryState;
 use pi_state::{
-    Caller, Command, CommandKind, MARKED_DATE_CHANGES, NewCredential, PAYLOAD_HISTORY, Read, Rollback, Txn,
+    Caller, Command, CommandKind, MARKED_DATE_CHANGES, NewCredential, PAYLOAD_HISTORY, Read, Rollback,
+    SIGNED_REVOCATIONS, Txn,
 };
 use pi_types::credential::{Grant, PublicKey};
 
 use super::{assert_golden, hex};
-use crate::region::{create, put_credential, redate, user};
+use crate::region::{create, delete_credential, put_credential, redate, revoke, user};
 use crate::support::{EPOCH_MS, access_key, labels, parse, payload, request_id, uid};
 
 /// Each successful change is one revision, from 1 on. A rollback names the wanted revision (`None`
@@ -84,6 +86,20 @@ fn redated_payloads_and_creators_keep_their_bytes() {
         (Caller::Credential(access_key(1)), put_credential(2, user("acme", "pull"))),
     ];
     assert_golden("format_10.txt", &stored(MARKED_DATE_CHANGES, commands));
+}
+
+/// One revocation is in force. The other one's credential is deleted, and a new one has its time.
+#[test]
+fn revocations_keep_their_bytes() {
+    let kinds = [
+        put_credential(1, user("acme", "pull")),
+        put_credential(2, user("acme", "pull")),
+        revoke(1, 9, EPOCH_MS - 1, false),
+        revoke(2, 9, EPOCH_MS - 2, true),
+        delete_credential(2),
+        put_credential(3, user("acme", "pull")),
+    ];
+    assert_golden("revocations.txt", &stored(SIGNED_REVOCATIONS, kinds.map(|it| (Caller::Insecure, it))));
 }
 
 /// The keys and values that the commands store in a new region.
