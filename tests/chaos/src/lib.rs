@@ -5,7 +5,8 @@
 //!   (linearizability search), which compare a [`history`] with the [`model`].
 //! - Running: [`run`] combines [`load`], [`observer`], [`record`] and [`nemesis`], which injects
 //!   faults through [`network`], and the disks and kernels of `pi_test_support`.
-//! - [`undo`] is the load of rollbacks, with a checker of its own.
+//! - [`undo`] is the load of rollbacks, and [`stale_job`] that of replaced logins. Each has a
+//!   checker of its own.
 //! - Results: [`report`] and [`timeline`]. A run with too little activity does not pass.
 
 pub mod check;
@@ -22,5 +23,6 @@ pub mod record;
 pub mod report;
 pub mod run;
 pub mod secrets;
+pub mod stale_job;
 pub mod timeline;
 pub mod undo;

@@ -23,7 +23,10 @@ use crate::client::{ask, changes_since, start_token};
 use crate::history::{Call, CallResult, Expect, Feed, Name, OpId, Place, Request, Response, SeenSecret};
 use crate::record::Recorder;
 use crate::secrets::NAMES;
-use crate::undo;
+use crate::{stale_job, undo};
+
+/// A tenant of [`stale_job`] pauses this many times as long as the others, so that it meets faults.
+const STALE_JOB_SLOWDOWN: u32 = 10;
 
 /// Operations per tenant, excluding the final reads. Keeps the linearizability search fast.
 const OPERATIONS_MAX: usize = 180;
@@ -93,12 +96,13 @@ impl Load {
                 working.spawn(run_tenants(Arc::clone(&shared), region));
             }
             working.spawn(run_rollbacks(Arc::clone(&shared), region));
+            working.spawn(run_stale_jobs(Arc::clone(&shared), region));
         }
         Self { shared, working }
     }
 
     /// Lets every tenant finish. Returns the errors of those whose region did not respond in time
-    /// or did not return their history, and the violations that [`undo`] found.
+    /// or did not return their history, and the violations of [`undo`] and [`stale_job`].
     pub async fn stop(mut self) -> Vec<anyhow::Error> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut stuck = Vec::new();
@@ -129,6 +133,19 @@ async fn run_rollbacks(shared: Arc<Shared>, region: usize) -> Result<()> {
         let client = retry("its credential", || (shared.connect)(tenant.clone(), region.clone())).await?;
         let checked = undo::run(&client, shared.seed.wrapping_add(number), shared.shape.pause, &stops).await;
         checked.with_context(|| format!("rollbacks of tenant {tenant} in {region}"))?;
+    }
+    Ok(())
+}
+
+/// Runs the tenants of [`stale_job`], one after the other.
+async fn run_stale_jobs(shared: Arc<Shared>, region: usize) -> Result<()> {
+    let (region, stops) = (&shared.regions[region], || shared.stop.load(Ordering::Relaxed));
+    let pause = shared.shape.pause * STALE_JOB_SLOWDOWN;
+    for number in (1..=u64::MAX).take_while(|_| !stops()) {
+        let tenant = format!("stale-{number}");
+        let client = retry("its credential", || (shared.connect)(tenant.clone(), region.clone())).await?;
+        let checked = stale_job::run(&client, shared.seed.wrapping_add(number), pause, &stops).await;
+        checked.with_context(|| format!("replaced logins of tenant {tenant} in {region}"))?;
     }
     Ok(())
 }

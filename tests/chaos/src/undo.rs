@@ -25,7 +25,7 @@ const CLIENTS: u64 = 2;
 const CHANGES: u64 = 60;
 /// Time limit for retries; longer than any fault.
 const PATIENCE: Duration = Duration::from_secs(120);
-const DEADLINE: Duration = Duration::from_secs(2);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// What a change does to a secret.
@@ -140,12 +140,12 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 /// Whether a wrong clock keeps the request id from being accepted.
-fn is_untimely(error: &Error) -> bool {
+pub(crate) fn is_untimely(error: &Error) -> bool {
     matches!(error.reason(), Some(reason::REQUEST_TOO_OLD | reason::REQUEST_FROM_FUTURE))
 }
 
 /// Repeats a call until it succeeds or its error `is_settled`.
-async fn persist<T, F: Future<Output = Result<T, Error>>>(
+pub(crate) async fn persist<T, F: Future<Output = Result<T, Error>>>(
     call: impl Fn() -> F,
     is_settled: impl Fn(&Error) -> bool,
 ) -> Result<Result<T, Error>> {
