@@ -10,8 +10,8 @@ use crate::region::{ImageLogin, Region};
 use crate::regions::Regions;
 use crate::{Fault, explain, warn};
 
-/// Like [`Regions::find`]. For a check, it keeps an expired token, which must fail the check, and
-/// reports the regions that would not give that login.
+/// Like [`Regions::find`]. For a check, it keeps an expired or rotated login, which must fail the
+/// check, and reports the regions that would not give that login.
 pub(crate) async fn find(regions: &Regions, image: &ImageName) -> Result<ImageLogin, Fault> {
     if !explain::is_wanted() || regions.all().len() == 1 {
         return regions.find(image).await;

@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use pi_client::secrets::UpdateRequest;
+use pi_client::{CallOptions, Client};
 use pi_dev::Role;
-use pi_e2e::request::{provider_request, store};
+use pi_e2e::request::{self, provider_request, store};
 use pi_e2e::{EU, Exit, Pi, Registry, TestCluster, US, canary, one_node, shared, tenant};
 use pi_test_support::preload;
 use rustix::process::Signal;
@@ -120,6 +122,50 @@ async fn only_a_valid_token_of_a_later_region_replaces_an_expired_one() {
     }
     Pi::configured(cluster.dir()).ok(&["credential", "disable", &machine.access_key(), "-r", EU]).await;
     assert!(get("renewed.test").await.out.contains(&expired));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn pulls_follow_a_later_regions_rotation_and_no_other_difference() {
+    const MISSED: &str = "Warning: the login for r.test in secret regcred has missed a rotation in region \
+                          us-central1, so the login is from region eu-west1\n";
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("rotated-later");
+    let (us, eu) = (cluster.client(&tenant, US).await.unwrap(), cluster.client(&tenant, EU).await.unwrap());
+    let change = async |client: &Client, password, is_rotation| {
+        let update = request::update("regcred", payload(&[("r.test", password)]));
+        let update = UpdateRequest { is_rotation, allow_replaced: true, ..update };
+        client.update(update, CallOptions::default()).await.unwrap();
+    };
+    for client in [&us, &eu] {
+        store(client, "regcred", payload(&[("r.test", "first")])).await;
+    }
+
+    let mut machine =
+        Machine::in_regions(&cluster, &tenant, "pull,access,write", &format!("{US},{EU}")).await;
+    let clock = preload::slow_clock(machine.home.path(), &preload::PLUGINS).unwrap();
+    machine.env.extend([("LD_PRELOAD", clock.display().to_string()), ("PI_LOGIN_SECRET", "own".to_owned())]);
+    let get = async || machine.run(&["docker-credential-pi", "get"], "r.test").await;
+
+    change(&eu, "second", true).await;
+    let provided = machine.run(&["pi-credential-provider"], &provider_request("r.test/app")).await;
+    for ran in [get().await, provided] {
+        assert!(ran.out.contains("second") && ran.err == MISSED, "{ran:#?}");
+    }
+
+    // A bare `docker login` stores back what it got, and that must not become a personal copy.
+    let stored = machine.run(&["docker-credential-pi", "store"], &get().await.out).await;
+    stored.reports("secret regcred already has this login").succeeded();
+
+    // The first region gets the rotation, and then undoes it.
+    change(&us, "second", true).await;
+    change(&us, "first", false).await;
+    assert!(get().await.out.contains("first"));
+
+    change(&us, "second", false).await;
+    change(&eu, "own-account", false).await;
+    let kept = get().await;
+    assert!(kept.out.contains("second") && kept.err.is_empty(), "{kept:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
