@@ -285,17 +285,17 @@ pub(super) async fn connection(session: &Session, grant: &Grant) -> Result<Conne
         server: session.settings.endpoints()?.join(","),
         cluster_name,
         certificate_authority_data: pem.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
-        region: default_regions(session, grant),
+        region: default_regions(session, grant)?,
     })
 }
 
 /// The default regions of a credential's holder, in the order in which a plugin asks them. `pi`
 /// acts in every listed region, so a credential that can change something gets only one.
-fn default_regions(session: &Session, grant: &Grant) -> Option<String> {
+fn default_regions(session: &Session, grant: &Grant) -> Result<Option<String>> {
     let mut regions = session.targets.regions.clone();
     let can_change = [Role::Writer, Role::Manager].into_iter().any(|role| grant.roles().allow(role));
     if regions.len() > 1 && (can_change || grant.tenant().is_none()) {
-        return None;
+        return Ok(None);
     }
 
     // The gateway's order is alphabetical. Those of `-r` or of the creator's context come first.
@@ -307,8 +307,21 @@ fn default_regions(session: &Session, grant: &Grant) -> Option<String> {
         Some(Regions::Several(regions)) => regions.as_slice(),
         Some(Regions::All) | None => &[],
     };
+
+    // Pulls would get the alphabetically first region's logins, which the team may never update.
+    let has_first = regions.len() == 1 || regions.iter().any(|region| preferred.contains(region));
+    if !has_first && grant.roles().allow(Role::Puller) {
+        return Err(Failure::usage("a credential for pulls needs the order in which it asks the regions")
+            .no_effect()
+            .advise(format!(
+                "Name them with -r FIRST,SECOND, and begin with the one in which the tenant works. The regions \
+                 are {}",
+                session.targets.join(", ")
+            )));
+    }
+
     regions.sort_by_key(|region| preferred.iter().position(|it| it == region).unwrap_or(usize::MAX));
-    Some(Vec::from_iter(regions.iter().map(RegionName::as_str)).join(","))
+    Ok(Some(Vec::from_iter(regions.iter().map(RegionName::as_str)).join(",")))
 }
 
 /// Registers the credential with all regions. `is_printed`: its keys will go to standard output.

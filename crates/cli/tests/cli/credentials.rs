@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use pi_test_support::{CommandOutput, Exit};
 
 use crate::fake::Fake;
-use crate::home::Home;
+use crate::home::{Home, client_of};
 
 /// Starts `eu-west1` and `us-central1` and configures an operator context. The current context
 /// belongs to a tenant without permission to manage credentials.
@@ -223,6 +223,23 @@ fn list_supports_pagination_tenant_filter_and_json() {
     assert_eq!(only["for"], "tenant/acme");
     assert_eq!(only["regions"], serde_json::json!(["eu-west1", "us-central1"]));
     assert!(!acme.out.contains("pisk_"));
+}
+
+#[test]
+fn a_credential_for_pulls_never_gets_its_order_of_regions_from_the_alphabet() {
+    let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
+    let home = client_of(&fake).var("PI_TOKEN", "insecure-operator:ops");
+    let create = |options: &str| home.run(&format!("credential create ci --tenant=acme {options}"));
+
+    for options in ["--role=pull", "--role=read,access", "--role=pull --all-regions"] {
+        create(options).fails(Exit::Usage, "-r FIRST,SECOND");
+    }
+    assert!(fake.credentials.lock().unwrap().values().all(|stored| stored.is_empty()));
+
+    assert!(create("--role=pull -r us-central1,eu-west1").out.contains("region: us-central1,eu-west1\n"));
+    for options in ["--role=read", "--role=admin"] {
+        create(options).succeeded();
+    }
 }
 
 #[test]
