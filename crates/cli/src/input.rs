@@ -220,6 +220,21 @@ pub(crate) fn explicit_region(cx: &Context) -> Option<&str> {
     if let [only] = cx.global.region.as_slice() { Some(only) } else { None }
 }
 
+/// The region of `-r`, to which a command copies `what`. A default region must get no copies by
+/// mistake.
+pub(crate) fn copy_target(from: &RegionName, what: &str, cx: &Context) -> Result<RegionName> {
+    let Some(name) = explicit_region(cx) else {
+        return Err(Failure::usage(format!("specify the one region that gets the {what} with -r REGION")));
+    };
+    let to = region(name)?;
+    if to == *from {
+        return Err(
+            Failure::usage(format!("--from and -r both name {to}")).advise("Specify two different regions")
+        );
+    }
+    Ok(to)
+}
+
 pub(crate) fn region(text: &str) -> Result<RegionName> {
     text.parse().map_err(|invalid| Failure::usage(format!("invalid region {text:?}: {invalid}")))
 }

@@ -3,6 +3,7 @@
 //! The region chooses the version of a rollback, so the command needs no permission to read.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use clap::Args;
 use futures::future::join_all;
@@ -20,11 +21,11 @@ use crate::context::Context;
 use crate::failure::Result;
 use crate::hint::Audience;
 use crate::input;
-use crate::object::{Id, Kind};
+use crate::object::{Id, Kind, Resource};
 use crate::output::{Table, timestamp};
 use crate::print::{Envelope, Report};
 use crate::runner::Done;
-use crate::session::{Completion, Region, Session};
+use crate::session::{Completion, Filter, Region, Session, all_pages};
 
 /// The note after an update with `--purge`.
 const PURGED: &str = "the secret's history was erased, but backups still contain the old data. \
@@ -142,6 +143,23 @@ pub(crate) async fn versions(region: Region<'_>, id: &Id) -> Result<ListVersions
     let Id { namespace, name, .. } = id.clone();
     let request = ListVersionsRequest { region: region.to_string(), namespace, name };
     region.read(Client::list_versions, request).await
+}
+
+/// The deleted secrets that a region's history still has, and when each was deleted.
+pub(super) type Deletions = BTreeMap<Id, i64>;
+
+pub(super) async fn deletions(region: Region<'_>, filter: &Filter) -> Result<Deletions> {
+    let versions = all_pages(async |token| {
+        let page = region.read(Client::list_deleted, region.list_request(filter, token)).await?;
+        Ok((page.versions, page.next_page_token))
+    });
+    Ok(versions.await?.into_iter().filter_map(deletion).collect())
+}
+
+/// The secret and the time of its deletion, if `version` was deleted.
+pub(super) fn deletion(version: Version) -> Option<(Id, i64)> {
+    let deleted_ms = (version.state() == State::Deleted).then(|| end_ms(&version))?;
+    Some((Resource::Secret(version.secret?, None).id(), deleted_ms))
 }
 
 fn state(version: &Version) -> &'static str {

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod compare;
+mod copy;
 mod expiry;
 mod exports;
 mod gitea_rotation;

@@ -55,9 +55,9 @@ const CHANGES: &[(&str, &str)] = &[
     ("cluster history", "off --yes"),
 ];
 
-/// The commands that need machines or two regions. `over_ssh.rs` and the tests of `pi-cli` try
-/// their dry runs.
-const ELSEWHERE: [&str; 3] = ["cluster deploy", "cluster restore", "credential copy"];
+/// The commands that need machines or two regions. `over_ssh.rs`, `secrets/copy.rs` and the tests
+/// of `pi-cli` try their dry runs.
+const ELSEWHERE: [&str; 4] = ["cluster deploy", "cluster restore", "credential copy", "secret copy"];
 
 #[test]
 fn every_command_with_a_dry_run_is_tried() {

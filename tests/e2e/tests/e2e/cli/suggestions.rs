@@ -61,6 +61,9 @@ const ONLY_PARSED: &[&str] = &[
     "pi config import --allow-exec",
     // `compare.rs` runs this one, which exits with 7 after the mistake.
     "pi secret compare",
+    // These ask for a confirmation or a password. `copy.rs` and `manifests.rs` run them.
+    "pi secret copy",
+    "pi secret update --docker-server --docker-username --force",
     // The list of exit codes names this one, and suggests no command.
     "pi secret outdated",
     // This needs a node that has lost a file. `replaced_files.rs` runs it.

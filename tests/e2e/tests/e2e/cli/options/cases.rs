@@ -21,6 +21,7 @@ pub const LINES: &[&str] = &[
     "secret verify db",
     "secret compare db",
     "secret compare --all",
+    "secret copy db --from=us --region=eu",
     "secret readers db",
     "secret audit db",
     "secret watch",
