@@ -11,6 +11,7 @@ mod kill;
 mod lasting;
 mod lost_pages;
 mod misconfigure;
+mod outage;
 mod partition;
 mod pause;
 mod power;
@@ -112,11 +113,13 @@ pub enum Kind {
     WipeNode,
     /// A node restarts with an empty disk right after a restore.
     WipeAfterRestore,
+    /// A whole region is down while a key is revoked and a password is rotated.
+    LoseRegion,
 }
 
 impl Kind {
     /// Every fault.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 36] = [
         Self::KillLeader,
         Self::KillOne,
         Self::KillMajority,
@@ -152,6 +155,7 @@ impl Kind {
         Self::MoveNode,
         Self::WipeNode,
         Self::WipeAfterRestore,
+        Self::LoseRegion,
     ];
 
     /// Whether the fault requires a [`Disk`].
@@ -263,6 +267,7 @@ impl Target {
             Kind::MoveNode => relocate::fire(self, region).await,
             Kind::WipeNode => wipe::one(self, region).await,
             Kind::WipeAfterRestore => wipe::after_restore(self).await,
+            Kind::LoseRegion => outage::fire(self, region).await,
         }
     }
 

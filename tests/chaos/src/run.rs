@@ -72,21 +72,22 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The test suite's run: 90 s, one region, the main faults and some that `seed` draws. It must
-    /// pass on two busy cores, so the recovery limit is generous.
+    /// The test suite's run: 90 s, the main faults and some that `seed` draws. It must pass on two
+    /// busy cores, so the recovery limit is generous, and a second region runs only if it is needed.
     #[must_use]
     pub fn bounded(seed: u64) -> Self {
         let mut others = Kind::ALL.to_vec();
         others.retain(|kind| !MAIN_FAULTS.contains(kind));
         others.shuffle(&mut SmallRng::seed_from_u64(seed));
+        let faults = [&MAIN_FAULTS, &others[..DRAWN_FAULTS]].concat();
 
         Self {
             seed,
             time: Duration::from_secs(90),
-            regions: 1,
+            regions: if faults.contains(&Kind::LoseRegion) { 2 } else { 1 },
             gateways: 2,
             load: Shape { tenants: 6, clients: 3, pause: Duration::from_millis(20) },
-            faults: [&MAIN_FAULTS, &others[..DRAWN_FAULTS]].concat(),
+            faults,
             hold_max: Duration::from_secs(3),
             calm_max: Duration::from_secs(1),
             served_within: Duration::from_secs(30),

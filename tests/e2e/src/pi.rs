@@ -63,7 +63,11 @@ impl Pi {
         self.command_of("pi", &[self.options, args].concat())
     }
 
-    fn command_of(&self, program: &str, args: &[&str]) -> Result<Command> {
+    /// The command for another of Pi's programs, with the same configuration.
+    ///
+    /// # Errors
+    /// The directory of the binaries is unknown.
+    pub fn command_of(&self, program: &str, args: &[&str]) -> Result<Command> {
         let dir = self.programs.clone().map_or_else(bin_dir, Ok)?;
         let mut command = Command::new(dir.join(program));
         command
