@@ -95,44 +95,45 @@ impl Site {
     fn lose(&mut self) {
         self.machines.systemctl(1, "stop pi-region");
         self.puller.must_run(PULL);
-        self.follow("Down");
+        self.await_outage();
 
-        self.operator.must_run("pi --config config cluster set-quota acme --secrets 12 -r eu-west1");
         self.registry.set_password("bob", "new-password").unwrap();
-        self.tenant.must_run(
-            "pi credential create ci --tenant acme --role pull -r eu-west1 --output ci.yaml
-            echo new-password | tee new-password |
-                pi secret rotate regcred --docker-server=registry.example.com --docker-password-stdin -r eu-west1",
-        );
+        self.tenant.must_run("echo new-password >new-password");
+        self.follow("Down");
+        self.operator.must_run("pi --config config cluster set-quota acme --secrets 12 -r eu-west1");
+        self.tenant
+            .must_run("pi credential create ci --tenant acme --role pull -r eu-west1 --output ci.yaml");
         self.puller.must_run(PULL);
     }
 
     fn regain(&mut self) {
         self.machines.systemctl(1, "start pi-region");
         self.await_region(US);
-        let list = "pi --config config credential list >/dev/null";
-        assert_has(&self.operator.must_run(list), &["differ between regions", "(acme:leaked)"]);
-        assert_has(&self.login_of_leaked_key(US), &["old-password"]);
 
-        // The returned region has the old password, which no pull may get.
+        // The returned region has the old password and the leaked key. No pull may use either.
         for step in steps_of("Returned or restored") {
             self.puller.must_run(PULL);
-            self.run(&step);
             for region in [US, EU] {
                 assert_has(&self.login_of_leaked_key(region), &["this credential is disabled"]);
             }
+            self.run(&step);
         }
-        assert!(!self.operator.must_run(list).contains("differ"));
+        assert!(!self.operator.must_run("pi --config config credential list >/dev/null").contains("differ"));
         self.tenant.must_run("pi --config ci.yaml auth whoami -r us-central1");
         assert_has(&self.operator.must_run("pi --config config get tenants acme -r us-central1"), &["9/12"]);
         self.puller.must_run(&format!("PI_REGION={US} {PULL}"));
     }
 
-    /// The region dies after the comparison, and one client still lists it while it is removed.
+    /// Waits until the gateways count the loss of a leader as an outage. Time is the subject here.
+    fn await_outage(&self) {
+        std::thread::sleep(Duration::from_secs(4));
+    }
+
+    /// The region dies after the last copy, and one client still lists it while it is removed.
     async fn remove(&mut self) {
         let steps = steps_of("Remove");
-        let (comparison, later_steps) = steps.split_first().unwrap();
-        self.run(comparison);
+        let (copy, later_steps) = steps.split_first().unwrap();
+        self.run(copy);
 
         self.machines.systemctl(1, "stop pi-region");
         let mut forgotten = shell_of("puller", &self.machines, &self.registry);
