@@ -73,7 +73,8 @@ pub struct Plan {
 
 impl Plan {
     /// The test suite's run: 90 s, the main faults and some that `seed` draws. It must pass on two
-    /// busy cores, so the recovery limit is generous, and a second region runs only if it is needed.
+    /// busy cores, so the recovery limit is generous, and a second region runs only if it is
+    /// needed.
     #[must_use]
     pub fn bounded(seed: u64) -> Self {
         let mut others = Kind::ALL.to_vec();

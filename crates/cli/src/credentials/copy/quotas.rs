@@ -1,4 +1,5 @@
-//! `pi credential copy --quotas`: gives tenants the same quotas in the destination as in the source.
+//! `pi credential copy --quotas`: gives tenants the same quotas in the destination as in the
+//! source.
 
 use std::collections::BTreeMap;
 

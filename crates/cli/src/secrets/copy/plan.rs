@@ -44,7 +44,8 @@ pub(super) struct Route<'a> {
 /// What happens to one secret.
 pub(super) struct Step {
     pub id: Id,
-    /// When the source created the secret. Pulls prefer the older secret, so copies keep that order.
+    /// When the source created the secret. Pulls prefer the older secret, so copies keep that
+    /// order.
     pub create_time_ms: i64,
     pub write: Option<Write>,
     pub left: Vec<Left>,
@@ -153,7 +154,8 @@ impl Route<'_> {
             };
 
             match Verdict::of(&registry, &by_source, &by_target) {
-                // A region that got its own account with an update has replaced the common login too.
+                // A region that got its own account with an update has replaced the common login
+                // too.
                 Verdict::NewerInSource { by_rotation: false }
                     if old_user != new_user && self.choice == Choice::All =>
                 {
