@@ -110,8 +110,8 @@ async fn an_outdated_export_replaces_no_password() {
             assert_has(&ok(shell, &format!("pi get secret db --reveal -r {region}")), &["second"]);
         }
 
-        reports(shell, "pi replace --force -f db.yaml", Exit::Success, "pi secret rollback db");
-        assert_has(&ok(shell, "pi get secret db --reveal"), &["first"]);
+        reports(shell, "pi replace --force -f db.yaml", Exit::Error, "replaced this login");
+        assert_has(&ok(shell, "pi get secret db --reveal"), &["second"]);
     })
     .await;
 }
@@ -121,17 +121,25 @@ async fn a_writer_replaces_a_secret_in_place_and_keeps_the_annotations_of_pi() {
     with_cluster(|shell| {
         let metadata = |field| ok(shell, &format!("pi get secret db -o jsonpath={{.metadata.{field}}}"));
         ok(shell, "pi credential create ci --tenant $TENANT --role write -r us-central1 --output ci");
-        ok(
-            shell,
-            &format!("pi secret create db {LOGIN}=first --annotation new=1 --dry-run -o yaml >db.yaml"),
-        );
+        let write_manifest = |password: &str| {
+            ok(
+                shell,
+                &format!(
+                    "pi secret create db {LOGIN}={password} --annotation new=1 --dry-run -o yaml >db.yaml"
+                ),
+            )
+        };
+        write_manifest("first");
         reports(shell, "pi --config ci replace -f db.yaml", Exit::Error, "not found");
         assert_eq!(ok(shell, "pi --config ci replace --force -f db.yaml"), "secret/db replaced\n");
         let uid = metadata("uid");
 
-        for command in ["--config ci replace", "--config ci replace --force", "replace"] {
+        for (round, command) in
+            ["--config ci replace", "--config ci replace --force", "replace"].iter().enumerate()
+        {
+            write_manifest(&format!("first-{round}"));
             let marks = "-l a=b --merge --annotation old=1 --annotation secrets.pi/personal-logins=r.test";
-            ok(shell, &format!("pi secret update db {LOGIN}=second {marks}"));
+            ok(shell, &format!("pi secret update db {LOGIN}=second-{round} {marks}"));
             assert_eq!(ok(shell, &format!("pi {command} -f db.yaml")), "secret/db replaced\n");
 
             assert_eq!(metadata("uid"), uid);

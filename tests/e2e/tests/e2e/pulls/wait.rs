@@ -51,7 +51,7 @@ async fn a_wait_succeeds_only_after_a_pull_and_otherwise_gives_the_cause() {
     pi.line("wait pod/second --for=jsonpath={.status.containerStatuses[0].imageID} --timeout=0", Exit::Error)
         .await;
 
-    pi.line(&format!("{update}={}", fixture.password), Exit::Success).await;
+    pi.line(&format!("{update}={} --force", fixture.password), Exit::Success).await;
     wait("pod/second --timeout=2m", Exit::Success).await;
 }
 

@@ -79,7 +79,7 @@ async fn each_other_write_of_a_login_removes_its_date_with_a_note() {
         let store = r#"echo '{"ServerURL": "r.test", "Username": "bob", "Secret": "x"}' | docker-credential-pi store"#;
         for write in [
             "pi secret update db --docker-server=r.test --docker-password=another",
-            &format!("pi secret update db {LOGIN} --merge"),
+            &format!("pi secret update db {LOGIN} --merge --force"),
             &format!("pi --config ci.yaml secret update db {LOGIN}"),
             "pi secret update db --from-file=config.json",
             "DOCKER_CONFIG=. pi secret update db --from-docker-config --renew",

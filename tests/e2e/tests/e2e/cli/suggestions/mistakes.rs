@@ -110,7 +110,7 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi secret create db --from-file=null.json --dry-run=client -o yaml | pi apply -f -", Exit::Error, "placeholder")
         .with(&[("FILE", "null.json")])
         .repaired(),
-    mistake("pi secret update db --expires 5d >/dev/null 2>&1; pi secret update db --from-file=login.json", Exit::Success, "expiry date")
+    mistake("pi secret update db --expires 5d >/dev/null 2>&1; pi secret update db --from-file=login.json --force", Exit::Success, "expiry date")
         .with(&[("TIME", "never")]),
     mistake("pi secret rotate db --docker-server=r.example.com --docker-password-stdin --expires never", Exit::Success, "only its date"),
     mistake("pi secret list db --deleted", Exit::Usage, "takes no name"),
