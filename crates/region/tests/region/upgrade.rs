@@ -172,6 +172,32 @@ async fn an_upgraded_region_keeps_history_only_after_its_operator_turns_it_on() 
 }
 
 #[tokio::test]
+async fn before_and_after_the_finalization_the_history_stands_in_for_the_replaced_logins() {
+    let machine = Machine::new();
+    let (node, _) = upgraded_from(&machine, "10").await;
+    let set_password = async |password| node.acme.update(update(password), CallOptions::default()).await;
+    let roll_back = async || {
+        let request = RollbackRequest { name: "old".into(), ..Default::default() };
+        node.acme.rollback(request, CallOptions::default()).await.unwrap()
+    };
+
+    set_password("one").await.unwrap();
+    assert!(!set_password("two").await.unwrap().remembers_logins);
+    assert_refused(set_password("one").await, "LOGIN_REPLACED");
+
+    // The login that a rollback has undone is still the newer one.
+    roll_back().await;
+    finalize(&node).await;
+    assert!(set_password("two").await.unwrap().remembers_logins);
+
+    node.acme.update_and_purge(update("three"), CallOptions::default()).await.unwrap();
+    for password in ["one", "two"] {
+        assert_refused(set_password(password).await, "LOGIN_REPLACED");
+    }
+    node.stop();
+}
+
+#[tokio::test]
 async fn creators_and_marks_of_date_changes_need_a_finalized_upgrade() {
     let machine = Machine::new();
     let (node, old) = upgraded_from(&machine, "9").await;
