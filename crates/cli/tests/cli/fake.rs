@@ -17,6 +17,7 @@ use pi_proto::secrets::v1 as secrets;
 use pi_proto::secrets::v1::secrets_server::{Secrets, SecretsServer};
 use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::status::{Quota, status};
+use pi_types::docker_config::{HashedLogins, Personal, Replaced, Replacement};
 use tonic::{Code, Request, Response, Status};
 
 /// Secrets are backdated by an hour, so that the AGE column is stable during a test.
@@ -69,6 +70,8 @@ pub struct Fake {
     pub updates: Arc<AtomicUsize>,
     /// If set, the regions report that they cannot remember replaced logins.
     pub is_unfinalized: Arc<AtomicBool>,
+    /// Each secret's replaced logins, by region, namespace and name. No update is refused for them.
+    replaced: Arc<Mutex<BTreeMap<[String; 3], Replaced>>>,
     /// Set by the first request to create the secret `lost`, whose outcome is unknown.
     has_lost: Arc<AtomicBool>,
     revision: Arc<AtomicU64>,
@@ -298,9 +301,21 @@ impl Secrets for Fake {
     /// Confirms no replaced login, and returns no login either.
     async fn access_image(
         &self,
-        _: Request<secrets::AccessImageRequest>,
+        request: Request<secrets::AccessImageRequest>,
     ) -> Reply<secrets::AccessImageResponse> {
-        Ok(Response::new(secrets::AccessImageResponse::default()))
+        let secrets::AccessImageRequest { region, namespace, mut secrets, other_login, .. } =
+            request.into_inner();
+        let lists = self.replaced.lock().unwrap();
+        let list = lists.get(&[region, namespace, secrets.pop().unwrap_or_default()]);
+        let list = list.filter(|_| !self.is_unfinalized.load(Ordering::Relaxed));
+
+        let replaced = list.and_then(|list| list.find(&other_login.try_into().ok()?));
+        let other_login = replaced.map(|Replacement { time_ms, by_rotation }| secrets::ReplacedLogin {
+            registry: String::new(),
+            time_ms,
+            by_rotation,
+        });
+        Ok(Response::new(secrets::AccessImageResponse { other_login, ..Default::default() }))
     }
 
     /// Returns pages of two, to exercise pagination. Supports only the selector `team=…`.
@@ -361,6 +376,11 @@ impl Secrets for Fake {
                 after.0.generation += u64::from(after.1 != found.1);
             }
             if !request.validate_only {
+                let how = Replacement { time_ms: after.0.update_time_ms, by_rotation: request.is_rotation };
+                let (old, new) = (HashedLogins::of(&found.1), HashedLogins::of(&after.1));
+                let key = [&request.region, &request.namespace, &request.name].map(String::clone);
+                let personal = Personal::of(&found.0.annotations);
+                self.replaced.lock().unwrap().entry(key).or_default().record(&old, &personal, &new, how);
                 *found = after.clone();
             }
             Ok(secrets::UpdateResponse {

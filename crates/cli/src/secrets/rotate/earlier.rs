@@ -13,7 +13,7 @@ use pi_client::secrets::{AccessImageRequest, ReplacedLogin, UpdateRequest, Updat
 use pi_client::{Client, reason};
 use pi_types::docker_config::{Address, ImageName, Personal};
 
-use super::old::{OldLogin, Reach, Sources};
+use super::old::{OldLogin, Reach, Sources, different_logins};
 use crate::failure::{Result, Tally};
 use crate::secrets::holders::Holder;
 use crate::secrets::holders::login::Login;
@@ -90,6 +90,27 @@ pub(super) async fn find(
         }
     }
     (Earlier { old, is_known: memories.iter().any(|memory| memory.is_complete) }, tally)
+}
+
+/// Refuses to continue a rotation with the login `pending`, if the regions that already have `new`
+/// have replaced another one. A region that was down may have had its own login all along.
+pub(super) async fn confirm(
+    sources: &Sources<'_>,
+    pending: &Login,
+    new: &Login,
+    session: &Session,
+) -> Result {
+    let mut denier = None;
+    for (copy, current) in sources.iter().filter(|(copy, it)| it.equals(new) && copy.secret.generation > 1) {
+        let memory = ask(session.region(&copy.region), copy, current, std::slice::from_ref(pending)).await?;
+        if memory.replaced.iter().any(Option::is_some) {
+            return Ok(());
+        }
+        denier = denier.or(memory.is_complete.then_some(copy));
+    }
+
+    let behind = sources.iter().find(|(_, login)| !login.equals(new));
+    denier.zip(behind).map_or(Ok(()), |(done, (behind, _))| Err(different_logins(behind, done)))
 }
 
 /// The distinct logins that `current` may have replaced, and whose password a secret has.

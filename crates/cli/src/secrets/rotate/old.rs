@@ -88,16 +88,7 @@ impl<'a> Sources<'a> {
         let (name, region) = (&first.id.name, &first.region);
 
         if let Some((other, _)) = pending.iter().find(|(_, login)| !login.equals(old)) {
-            let (elsewhere, namespace) = (&other.region, &first.id.namespace);
-            return Err(Failure::local(format!(
-                "secret \"{name}\" has different logins in {region} and {elsewhere}, so the old login is \
-                 unknown"
-            ))
-            .no_effect()
-            .advise(format!(
-                "Check who stored each: `pi secret history {name} -n {namespace} -r {region},{elsewhere}`. \
-                 Then rotate one region at a time, with -r"
-            )));
+            return Err(different_logins(first, other));
         }
 
         // If an earlier run was interrupted, the copies that it missed already existed during that
@@ -127,4 +118,17 @@ impl<'a> Sources<'a> {
     pub(super) fn is_pending(&self, holder: &Holder, new: &Login) -> bool {
         self.iter().any(|(it, login)| it.region == holder.region && it.id == holder.id && !login.equals(new))
     }
+}
+
+/// The error if two copies of the named secret disagree about the old login.
+pub(super) fn different_logins(one: &Holder, other: &Holder) -> Failure {
+    let (Id { namespace, name, .. }, region, elsewhere) = (&one.id, &one.region, &other.region);
+    Failure::local(format!(
+        "secret \"{name}\" has different logins in {region} and {elsewhere}, so the old login is unknown"
+    ))
+    .no_effect()
+    .advise(format!(
+        "Check who stored each: `pi secret history {name} -n {namespace} -r {region},{elsewhere}`. Then rotate \
+         one region at a time, with -r"
+    ))
 }

@@ -265,6 +265,17 @@ async fn a_repeated_rotation_trusts_no_earlier_login_that_only_one_region_rememb
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_rotation_does_not_take_the_own_login_of_a_missed_region_for_the_old_one() {
+    let (_cluster, pi) = start("rotate-own-login", SERVER).await;
+    let own = format!("secret create db -r {EU} {SERVER} --docker-username=bob --docker-password=own-pw");
+    pi.line(&own, Exit::Success).await;
+    pi.line(&format!("{ROTATE} -r us-central1"), Exit::Success).await;
+
+    assert!(pi.line(ROTATE, Exit::Error).await.contains("has different logins in eu-west1 and us-central1"));
+    assert_eq!(password(&pi, &format!("db -r {EU}")).await, "own-pw");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_after_an_update_of_the_named_secret_only_reports_the_others() {
     let (_cluster, pi) = start("rotate-updated", SERVER).await;
     pi.line(&format!("secret update db {SERVER} --docker-password=new-pw"), Exit::Success).await;
