@@ -115,8 +115,9 @@ impl Plan<'_> {
 
         let (mut origins, mut pairs, mut doubt) = (Origins::default(), Vec::new(), None);
         for own in logins {
-            let before = own.counterpart(&in_copy).zip(recorded.0.get(&own.address).cloned());
-            let held = variants.settle(own, before.map(|(login, origin)| Held { login, origin })).await;
+            let origin = recorded.0.get(&own.address).cloned().unwrap_or_default();
+            let before = own.counterpart(&in_copy).map(|login| Held { login, origin });
+            let held = variants.settle(own, before).await;
 
             if let Some(lender) = held.origin.region.as_ref().filter(|_| !held.login.is_same(own)) {
                 pairs.push((own, held.login));
@@ -176,15 +177,23 @@ impl Plan<'_> {
 }
 
 impl<A: AsyncFn(&str, &Login) -> Answer> Variants<'_, A> {
-    /// The login that takes the place of `own`, the first region's. `before` is the copy's login,
-    /// if the copy records its origin.
+    /// The login that takes the place of `own`, the first region's. `before` is the copy's login.
     async fn settle<'l>(&'l self, own: &'l Login, before: Option<Held<'l>>) -> Held<'l> {
         // The record of the first region's login ends with that login.
         let still_counts = |held: &Held<'_>| {
             let is_personal = self.later.iter().any(|variant| variant.has_as_personal(held.login));
             held.login.is_same(own) || (held.origin.region.is_some() && !is_personal)
         };
-        let mut held = before.filter(still_counts).unwrap_or(Held { login: own, origin: Origin::default() });
+        let mut held = match before {
+            Some(before) if still_counts(&before) => before,
+            // The first region has changed its login. A later region may have missed that change,
+            // so nothing counts that happened there before it.
+            Some(Held { origin: Origin { region: None, .. }, .. }) => {
+                let time_ms = self.first.as_ref().map_or(0, Variant::stored_ms);
+                Held { login: own, origin: Origin { region: None, time_ms } }
+            }
+            _ => Held { login: own, origin: Origin::default() },
+        };
 
         // This ends, because each move to a later region raises the time.
         while let Some(next) = self.next(own, &held).await {
@@ -259,14 +268,16 @@ impl<A: AsyncFn(&str, &Login) -> Answer> Variants<'_, A> {
         })
     }
 
-    /// Whether `login` of `later` is a valid token that outlasts the copy's. A long-lived token of
-    /// another user is not: it is that region's own account, and would stay long after the outage.
+    /// Whether `login` of `later` is a valid token that outlasts the copy's. A long-lived token
+    /// counts only for the same user, and only if the copy's is about to expire: it may be that
+    /// region's own account, or a leaked token whose replacement the region has missed.
     fn is_fresher(&self, held: &Held<'_>, later: &Variant<'_>, login: &Login) -> bool {
         let ends = login.end_ms(later.stored_ms()).zip(held.login.end_ms(held.origin.time_ms));
         ends.is_some_and(|(end_ms, held_end_ms)| {
             end_ms > held_end_ms.max(self.now_ms)
                 && later.stored_ms() > held.origin.time_ms
-                && (login.username == held.login.username || self.is_soon(end_ms))
+                && (self.is_soon(end_ms)
+                    || (login.username == held.login.username && self.is_soon(held_end_ms)))
         })
     }
 

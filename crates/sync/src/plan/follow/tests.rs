@@ -212,7 +212,7 @@ fn the_first_region_takes_a_login_back_once_it_has_it_or_has_replaced_it() {
 
         world.update("us", "yellow");
         world.expect(ALL, "yellow");
-        assert_eq!([ORIGINS, RESTORES].map(|key| world.annotation(key)), [None, None]);
+        assert!(!world.annotation(ORIGINS).unwrap().contains("eu") && world.annotation(RESTORES).is_none());
     }
 }
 
@@ -324,6 +324,26 @@ fn a_leaked_token_does_not_return_because_it_outlasts_its_successor() {
     world.expect("eu", &token(500));
     world.update("us", &token(999));
     for reached in [ALL, "us", "eu asia"] {
+        world.expect(reached, &token(500));
+    }
+}
+
+#[test]
+fn a_later_region_that_has_missed_a_rotation_does_not_undo_it_while_the_first_is_down() {
+    let mut world = World::new("green");
+    world.rotate(ALL, "blue");
+    world.expect(ALL, "blue");
+    world.rotate("us", "green");
+    for reached in ["us", "eu asia"] {
+        world.expect(reached, "green");
+    }
+
+    // A new copy has no record of the rotation.
+    let mut world = World::new(&token(999));
+    world.rotate("us", &token(500));
+    world.update("eu", &token(999));
+    world.copy = None;
+    for reached in ["us", "eu asia"] {
         world.expect(reached, &token(500));
     }
 }

@@ -99,7 +99,8 @@ async fn a_rotation_during_an_outage_reaches_the_copy_and_outlasts_restarts_and_
     await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 0").await;
     site.update("regcred", "newest").await;
     let annotations = &site.await_copy(&prod, "regcred", "newest").await["metadata"]["annotations"];
-    assert_eq!([ORIGINS, "secrets.pi/restores"].map(|key| annotations.get(key)), [None, None]);
+    assert!(!annotations[ORIGINS].to_string().contains(EU), "{annotations}");
+    assert_eq!(annotations.get("secrets.pi/restores"), None);
     end(sync).await;
 }
 
