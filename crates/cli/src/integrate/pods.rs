@@ -61,7 +61,7 @@ impl Pods {
         let unfit = || {
             Failure::usage(format!("{} is not a credential file for pods", path.display())).advise(
                 "To create one: `pi credential create pods --tenant TENANT --role pull --issuer ISSUER \
-                 --namespace-from-token --output FILE`",
+                 --namespace-from-token -r REGION --output FILE`",
             )
         };
 

@@ -210,8 +210,9 @@ async fn a_lost_region_with_a_kms_gets_the_revocations_of_another_region() {
     );
     let Some((machines, alice)) = formed(&format!("{OLD}\n{rest}")).await else { return };
     let (cluster, operator) = (&machines.cluster, machines.cluster.operator().patient());
-    let leaked = reader(&machines, "leaked").await;
-    let reduced = reader(&machines, "reduced").await;
+    let in_both = "--tenant alice --role read,access -r us-central1,eu-west1";
+    let leaked = holder(&machines, "leaked", in_both).await;
+    let reduced = holder(&machines, "reduced", in_both).await;
     let backups_seed = active_seed(&operator).await;
     let backup = format!("cluster backup -r us-central1 --output {}", cluster.path("us.pibackup").display());
     operator.line(&backup, Exit::Success).await;

@@ -20,10 +20,10 @@ pi --config dave.yaml secret delete gone -n team";
 /// operator, and `debug` with that one.
 const SECOND_CREDENTIALS: &str = "
 pi credential create terraform --tenant acme --role manage,pull --output terraform.yaml
-pi --config terraform.yaml credential create laptop --tenant acme --role pull --output laptop.yaml
+pi --config terraform.yaml credential create laptop --tenant acme --role pull -r us-central1,eu-west1 --output laptop.yaml
 pi credential create dana --operator --output dana.yaml
 pi --config dana.yaml credential create desktop --operator --output desktop.yaml
-pi --config desktop.yaml credential create debug --tenant acme --role pull --output debug.yaml";
+pi --config desktop.yaml credential create debug --tenant acme --role pull -r us-central1,eu-west1 --output debug.yaml";
 
 pub fn follow(site: &mut Site) {
     create_and_copy(site);
@@ -81,7 +81,10 @@ fn replace_a_key(site: &mut Site) {
 
 /// The third step is that of [`let_alice_leave`].
 fn replace_a_leaked_key(site: &mut Site) {
-    site.must_run(&Operator, "pi credential create builds --tenant acme --role pull --output builds.yaml");
+    site.must_run(
+        &Operator,
+        "pi credential create builds --tenant acme --role pull -r us-central1,eu-west1 --output builds.yaml",
+    );
 
     let [disable, create] = blocks(PAGE, "If a secret key has leaked");
     site.follow(&disable);

@@ -215,7 +215,8 @@ impl Site {
         let name = format!("reader-{}", roles.join("-"));
         let file = self.path(&format!("{name}.yaml"));
         if !file.exists() {
-            let options = format!("--tenant acme --role {} --output {file:?}", roles.join(","));
+            let options =
+                format!("--tenant acme --role {} -r eu-west1,us-central1 --output {file:?}", roles.join(","));
             self.must_run(&Reader::Operator, &format!("pi credential create {name} {options}"));
         }
         file
