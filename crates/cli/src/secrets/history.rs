@@ -65,7 +65,7 @@ pub(super) fn purge_note(region: Region<'_>, has_new_payload: bool) -> String {
     let mut note = PURGED.to_owned();
     if !has_new_payload {
         note += ". The current password was kept, and standard input was not read. To replace the password, \
-                 add --docker-password-stdin";
+                 add --docker-server and --docker-password-stdin";
     }
     if !region.session.targets.named {
         note += &format!(". Only region {region} was changed. To include the others, use --all-regions");

@@ -5,7 +5,7 @@
 //! went first, all machines would get the person's password.
 
 use pi_client::secrets::Secret;
-use pi_types::docker_config::{PERSONAL_LOGINS, Personal, personal_registries, same_registry};
+use pi_types::docker_config::{Address, PERSONAL_LOGINS, Personal, personal_registries, same_registry};
 use pi_types::{Annotations, Payload};
 
 use super::guard::Difference;
@@ -47,8 +47,13 @@ impl Change<'_> {
         }
 
         let difference = Difference::ask(region, id, self.payload).await?;
-        let (hidden, kept): (Vec<_>, Vec<_>) = personal_registries(marked)
-            .partition(|registry| is_given(registry) && difference.changes(registry));
+
+        // A region does not name an address that could be a misplaced password.
+        let has_unnamed = difference.registries.iter().any(|it| Address::parse(it).is_none());
+        let is_named = |registry: &str| stored.registries.iter().any(|it| same_registry(it, registry));
+        let changes = |registry: &str| difference.changes(registry) || (has_unnamed && !is_named(registry));
+        let (hidden, kept): (Vec<_>, Vec<_>) =
+            personal_registries(marked).partition(|registry| is_given(registry) && changes(registry));
         Ok(hidden.first().map(|registry| HiddenLogin {
             why: format!(
                 "secret \"{}\" in {region} marks its login for {registry} as personal, so no machine would get \

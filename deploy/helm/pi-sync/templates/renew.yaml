@@ -76,6 +76,7 @@ spec:
                 - {{ quote .name }}
                 - --namespace={{ $namespace }}
                 - {{ empty .regions | ternary "--all-regions" (join "," .regions | printf "--region=%s") }}
+                - {{ printf "--docker-server=%s" .registry | quote }}
                 - --from-docker-config
                 - --verify
                 - --renew

@@ -135,9 +135,11 @@ impl Update<'_> {
 
         let change =
             personal::Change { addresses: &addresses, payload: new, annotations: self.annotations.as_ref() };
+        // A whole payload needs only the role `write`, and `--merge` would make it a merge.
+        let merge = if self.mode == Mode::Replace { "" } else { " --merge" };
         match change.hidden_login(region, &self.id, &old.secret).await? {
             Some(HiddenLogin { why, mark }) => Err(Failure::usage(why).no_effect().advise(format!(
-                "Store it in another secret. Or, to share it, add --merge --annotation {PERSONAL_LOGINS}={mark}"
+                "Store it in another secret. Or, to share it, add{merge} --annotation {PERSONAL_LOGINS}={mark}"
             ))),
             None => Ok(()),
         }

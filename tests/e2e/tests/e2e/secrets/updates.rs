@@ -180,7 +180,7 @@ async fn no_update_hides_a_teams_login_behind_the_mark_of_a_personal_one() {
     let teams = payload(&[("a.test", "teams")]);
     let file = format!("--from-file={}", team.save("payload.json", &teams));
     let robot = "--docker-server=a.test --docker-username=robot --docker-password=teams";
-    let advice = "add --merge --annotation secrets.pi/personal-logins=b.test";
+    let advice = "--annotation secrets.pi/personal-logins=b.test";
     for (pi, options) in [
         (&team.admin, robot),
         (&team.admin, &file),
@@ -201,10 +201,25 @@ async fn no_update_hides_a_teams_login_behind_the_mark_of_a_personal_one() {
     let same = team.save("same.json", payload(&[("a.test", "hers"), ("b.test", "newer")]));
     team.pipeline.line(&format!("{UPDATE} --from-file={same}"), Exit::Success).await;
 
-    team.admin.line(&format!("{UPDATE} {robot} {}", &advice["add ".len()..]), Exit::Success).await;
+    team.admin.line(&format!("{UPDATE} {robot} --merge {advice}"), Exit::Success).await;
     let pull = async |server| team.admin.run_plugin("docker-credential-pi", &["get"], server).await.unwrap();
     assert_eq!(pull("a.test").await.json()["Secret"], "teams");
     assert_eq!(pull("b.test").await.code, Exit::Error);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_writer_follows_the_advice_for_a_personal_login_also_at_a_host_without_a_dot() {
+    let team = Team::start("update-personal-advice").await;
+    team.create(&payload(&[("registry", "hers")]), "--annotation=secrets.pi/personal-logins=registry").await;
+
+    let update =
+        format!("{UPDATE} --from-file={}", team.save("teams.json", payload(&[("registry", "teams")])));
+    let refused = team.pipeline.line(&update, Exit::Usage).await;
+    let advice = refused.split_once("to share it, add ").unwrap().1.lines().next().unwrap();
+    team.pipeline.line(&format!("{update} {advice}"), Exit::Success).await;
+
+    let pulled = team.admin.run_plugin("docker-credential-pi", &["get"], "registry").await.unwrap();
+    assert_eq!(pulled.json()["Secret"], "teams");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
