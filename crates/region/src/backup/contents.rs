@@ -154,8 +154,7 @@ impl Contents {
                 format!(
                     "- Review the credentials: `pi credential list`. One that differs between regions has \
                      several rows.\n\
-                     - Revoke again: `pi credential delete ACCESS_KEY -r {region}`, or with `disable` or \
-                     `set-roles`.\n"
+                     - Revoke again: `pi credential disable ACCESS_KEY`, or with `set-roles -r {region}`.\n"
                 ),
             ),
         };

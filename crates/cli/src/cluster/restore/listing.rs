@@ -3,11 +3,13 @@
 use futures::future::join_all;
 use pi_auth::{CredentialRecord, Grant, PublicKey, Roles};
 use pi_client::admin::Credential;
+use pi_client::causes::is_disabled_credential;
 use pi_cluster_file::Region;
 use pi_cluster_file::restore::Backup;
 use pi_cluster_file::revocations::{Origin, Source};
 use pi_types::RegionName;
 
+use super::advice;
 use crate::cluster::file::ClusterFile;
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::wait::cause_of;
@@ -17,24 +19,33 @@ use crate::failure::Result;
 
 /// The records of each of the regions `names` that answers. The others only get a warning, because
 /// their outage must not block a repair. `region` is the one that is restored.
+///
+/// Fails if a region has disabled the caller. That revocation would reach the restored region
+/// before the restore could finish.
 pub(super) async fn of_regions(
     file: &ClusterFile<'_>,
     region: &Region,
     names: impl Iterator<Item = RegionName>,
     backup: &Backup,
     cx: &Context,
-) -> Vec<Source> {
+) -> Result<Vec<Source>> {
     let ask = async |name: RegionName| {
         // The file has kept only the restored region, and a request needs only another one's name.
         let asked = Region { name, ..region.clone() };
-        let answer = of_region(file, &asked, backup, cx).await;
-        let warn = |failure: &_| {
-            let (name, cause) = (&asked.name, cause_of(failure));
-            cx.warn(&format!("cannot ask region {name} for the revocations after the backup: {cause}"));
-        };
-        answer.inspect_err(warn).ok()
+        let name = &asked.name;
+        match of_region(file, &asked, backup, cx).await {
+            Ok(source) => Ok(Some(source)),
+            Err(failure) if *name != region.name && failure.service().is_some_and(is_disabled_credential) => {
+                Err(advice::revoked_operator(&format!("region {name} has disabled your operator")))
+            }
+            Err(failure) => {
+                let cause = cause_of(&failure);
+                cx.warn(&format!("cannot ask region {name} for the revocations after the backup: {cause}"));
+                Ok(None)
+            }
+        }
     };
-    join_all(names.map(&ask)).await.into_iter().flatten().collect()
+    join_all(names.map(&ask)).await.into_iter().filter_map(Result::transpose).collect()
 }
 
 /// The records of one region. Fails after a short time if it does not answer.

@@ -25,7 +25,7 @@ use pi_cluster_file::restore::Backup;
 use pi_cluster_file::revocations::Source;
 use pi_cluster_file::revocations::exchange::{self, Change, Report};
 
-use super::advice::Knowledge;
+use super::advice::{self, Knowledge};
 use super::listing;
 use super::undo::{self, Saved};
 use crate::cluster::availability::regions_that_are_down;
@@ -40,7 +40,6 @@ use crate::failure::{Failure, Result};
 
 /// How often [`Revocations::keep_until`] looks for a new revocation.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-const NO_OPERATOR: &str = "/usr/share/doc/pi-secrets/operating/api-credentials.md#if-no-operator-is-left";
 
 /// What is left of the region that the restore replaces.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -159,7 +158,8 @@ impl Revocations<'_> {
         if !is_complete {
             let asks_own = saved.is_none() && self.old == OldRegion::Serves;
             let names = file.all_regions.iter().filter(|name| asks_own || **name != backup.region);
-            listed = listing::of_regions(file, region, names.flat_map(|name| name.parse()), backup, cx).await;
+            listed =
+                listing::of_regions(file, region, names.flat_map(|name| name.parse()), backup, cx).await?;
         }
         listed.extend(unsaved);
 
@@ -168,14 +168,7 @@ impl Revocations<'_> {
             cx.warn(&format!("cannot look for revocations in a saved backup: {cause}"));
         }
         if let Some(own) = self.own_key().filter(|own| report.revoked_operators.contains(&own.to_string())) {
-            return Err(Failure::local(format!(
-                "your operator {own} was disabled or deleted, so the restored region would refuse it. No \
-                 data was restored"
-            ))
-            .advise(format!(
-                "Repeat the command with the --config of an enabled operator. If no operator is left, first \
-                 configure a new one: steps 1 and 4 of {NO_OPERATOR}"
-            )));
+            return Err(advice::revoked_operator(&format!("your operator {own} was disabled or deleted")));
         }
         self.print(&report.changes);
 
@@ -232,8 +225,7 @@ impl Revocations<'_> {
         if !disabled.is_empty() {
             self.cx.note(&format!(
                 "note: if the restore should undo these revocations, run this afterwards, without the keys that \
-                 must stay revoked: `pi credential enable {key} -r {}`",
-                self.region.name,
+                 must stay revoked: `pi credential enable {key}`",
                 key = disabled.join(" ")
             ));
         }
