@@ -25,7 +25,8 @@ fn describe(revocation: &OutstandingRevocation, region: Region<'_>) -> Alarm {
     let OutstandingRevocation { access_key_id: key, holder, author_access_key_id: author, .. } = revocation;
     let repeat = format!(
         "if `pi credential list` shows that another region has disabled it, repeat that: `pi credential disable \
-         {key}`. If it must work in {region}, then run `pi credential enable {key} -r {region}`"
+         {key}`. If it must work in {region}, then run `pi credential enable {key} -r {region}`. If the \
+         revocation was a mistake, withdraw it instead: `pi credential enable {key}`"
     );
 
     let (cause, remedy) = match revocation.obstacle() {

@@ -163,11 +163,11 @@ impl Core {
             return Ok(Verdict::Ignore);
         }
 
+        let author = credentials.get(&revocation.author).filter(|it| self.is_signed_by(revocation, it));
+        let Some(author) = author else { return Ok(Verdict::Refuse(Obstacle::AuthorUnknown)) };
         if !self.keeps_revocations() {
             return Ok(Verdict::Refuse(Obstacle::UpgradeNotFinal));
         }
-        let author = credentials.get(&revocation.author).filter(|it| self.is_signed_by(revocation, it));
-        let Some(author) = author else { return Ok(Verdict::Refuse(Obstacle::AuthorUnknown)) };
 
         let command = self.command_of(revocation, &author);
         let obstacle = obstacle_in(&pi_state::dry_run(&*state, &command)?);
