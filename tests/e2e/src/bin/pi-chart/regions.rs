@@ -48,9 +48,9 @@ async fn add(site: &mut Site<'_>) -> Result<()> {
     site.follow(ADD, "cluster form").await?;
     site.await_one_gateway().await?;
 
-    // The checklist copies quotas and credentials, and then the secrets.
+    // The guide copies quotas and credentials, and then the secrets.
     site.follow("Add", "credential copy").await?;
-    site.follow("Add", "--sort-by").await?;
+    site.follow("Add", "secret copy").await?;
     Ok(())
 }
 
