@@ -53,6 +53,8 @@ fn names_and_paths_in_suggested_commands_are_quoted() {
         .fails(Exit::Usage, "config set-context 'prod (eu)' --region REGION`");
     home.pi(&["config", "set-credentials", "it's me"])
         .fails(Exit::Usage, r"delete-credentials 'it'\''s me'`");
-    home.pi(&["apply", "-f", "https://127.0.0.1:1/a?b&c"])
-        .fails(Exit::Usage, "`curl -fsS 'https://127.0.0.1:1/a?b&c' |");
+    home.pi(&["apply", "-f", "https://127.0.0.1:1/a&b"])
+        .fails(Exit::Usage, "`curl -fsS 'https://127.0.0.1:1/a&b' |");
+    // A query can contain a token.
+    home.pi(&["apply", "-f", "https://127.0.0.1:1/a?b&c"]).fails(Exit::Usage, "`curl -fsS URL |");
 }

@@ -5,6 +5,9 @@ use pi_e2e::command::assert_has;
 use pi_e2e::shell::{Shell, with_cluster};
 use serde_json::Value;
 
+/// A manager's file has no default region, so the order of the regions must be given.
+const PULL: &str = "--tenant $TENANT --role pull -r us-central1,eu-west1";
+
 /// Creates a credential of the test's tenant with the file `creator`, and returns its access key.
 #[track_caller]
 fn create(shell: &Shell, creator: Option<&str>, name: &str, options: &str) -> String {
@@ -34,12 +37,11 @@ fn works(shell: &Shell, name: &str) -> bool {
 #[tokio::test]
 async fn a_tenant_finds_and_disables_the_keys_that_a_leaver_has_created() {
     with_cluster(|shell| {
-        let pull = "--tenant $TENANT --role pull";
         let alice = create(shell, None, "alice", "--tenant $TENANT --role admin,manage");
         create(shell, None, "bob", "--tenant $TENANT --role admin,manage");
-        let laptop = create(shell, Some("alice"), "laptop", &format!("{pull} -r us-central1"));
-        let unused = create(shell, Some("alice"), "unused", pull);
-        let builds = create(shell, Some("bob"), "builds", pull);
+        let laptop = create(shell, Some("alice"), "laptop", "--tenant $TENANT --role pull -r us-central1");
+        let unused = create(shell, Some("alice"), "unused", PULL);
+        let builds = create(shell, Some("bob"), "builds", PULL);
         assert_eq!(revoke(shell, "pi --config bob.yaml credential disable unused"), "");
 
         // Another caller registers the key again. The regions still agree, and name Alice.
@@ -71,7 +73,7 @@ async fn a_caller_that_names_its_own_key_first_still_disables_the_others() {
     with_cluster(|shell| {
         create(shell, None, "alice", "--tenant $TENANT --role admin,manage");
         for name in ["laptop", "builds"] {
-            create(shell, Some("alice"), name, "--tenant $TENANT --role pull");
+            create(shell, Some("alice"), name, PULL);
         }
 
         revoke(shell, "pi --config alice.yaml credential disable alice laptop builds --force");
@@ -86,7 +88,7 @@ async fn a_revocation_follows_the_creators_and_never_suggests_the_callers_own_ke
         let first = create(shell, None, "first", "--operator");
         let successor = create(shell, Some("first"), "successor", "--operator");
         let manager = create(shell, Some("first"), "manager", "--tenant $TENANT --role pull,manage");
-        let hidden = create(shell, Some("manager"), "hidden", "--tenant $TENANT --role pull");
+        let hidden = create(shell, Some("manager"), "hidden", PULL);
 
         // Callers who revoke themselves can list nothing afterwards.
         let messages = revoke(shell, &format!("pi --config manager.yaml credential disable {manager}"));

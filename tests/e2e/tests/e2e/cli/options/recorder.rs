@@ -102,7 +102,7 @@ async fn respond(
     Ok(body.send_trailers(trailers)?)
 }
 
-/// A request without its random parts.
+/// A request without its random parts and its times.
 fn describe(head: &Parts, body: &[u8]) -> String {
     let header = |name| head.headers.get(name).map_or("", |value| value.to_str().unwrap());
     let caller = identity(header("authorization").trim_start_matches("Bearer "));
@@ -112,6 +112,10 @@ fn describe(head: &Parts, body: &[u8]) -> String {
     let body = if head.uri.path().ends_with("/CreateCredential") {
         let new = admin::CreateCredentialRequest::decode(body).unwrap();
         format!("{} {} {:?}", new.region, new.principal, new.grant)
+    } else if head.uri.path().ends_with("/SetCredentialDisabled") {
+        let mut change = admin::SetCredentialDisabledRequest::decode(body).unwrap();
+        let is_signed = !std::mem::take(&mut change.revocation).is_empty();
+        format!("{change:?} {is_signed}")
     } else if head.uri.path().ends_with("/ListAuditRows") {
         let mut search = secrets::ListAuditRowsRequest::decode(body).unwrap();
         let since = UNIX_EPOCH + Duration::from_millis(std::mem::take(&mut search.since_ms).unsigned_abs());
