@@ -76,7 +76,7 @@ impl Tenant {
             )
             .await?;
         }
-        let admin = Pi::with_config(dir.join("admin")).patient();
+        let admin = Pi::with_config(dir.join("admin"));
         expect(&admin, &format!("secret create db --all-regions {LOGIN}=first"), Exit::Success).await?;
 
         let slow_clock = preload::slow_clock(&dir, &preload::PLUGINS)?;
