@@ -16,7 +16,8 @@ const PROFILE: Profile = Profile::Optimised;
 
 /// Parts of the names of the tests that start programs of the previous release. A test that is
 /// missing here reports a skip.
-const WITH_RELEASE: [&str; 2] = ["compat::", "several_regions::clients::"];
+const WITH_RELEASE: [&str; 3] =
+    ["compat::", "several_regions::clients::", "sync::regions::a_sync_with_only_the_first_region"];
 
 /// Runs every check and test.
 ///
