@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Rotates a Gitea access token that Pi stores: creates a new token, stores it in every secret that
-# has the old one, waits, tests it, and revokes the old token. After a failure or a kill, the next
+# Rotates a Gitea access token that Pi stores: creates a new token, stores it in the tenant's secrets
+# with the old one, waits, tests it, and revokes the old token. After a failure or a kill, the next
 # run finishes the same rotation. The guide is rotating-on-a-schedule.md in the manual.
 #
 # Usage: rotate-gitea-token.sh [NAME]

@@ -11,7 +11,7 @@
 //! | `workload` | reads the Kubernetes objects that both of those see |
 //! | `file` | the cluster file that they all read, and `form -f` and `apply -f` |
 //! | `members` | add, remove, move and drain single nodes |
-//! | `status`, `backup`, `history` | the commands of those names |
+//! | `status`, `backup`, `history`, `logins` | the commands of those names |
 //! | `keys` | `keys` and `rotate-key`, for a region's encryption seeds |
 //! | `wait` | the deadline of a command that retries |
 
@@ -23,6 +23,7 @@ mod generator;
 mod history;
 mod keys;
 mod kubernetes;
+mod logins;
 mod machines;
 mod members;
 mod options;
@@ -47,6 +48,7 @@ use pi_types::TenantId;
 use self::file::ClusterFile;
 use self::file::form::Forming;
 use self::history::ClusterHistoryArgs;
+use self::logins::ClusterLoginsArgs;
 use self::machines::restart::RestartArgs;
 use self::options::{DeployArgs, RestoreArgs};
 use crate::args::{self, DataOutput, output_file};
@@ -297,6 +299,14 @@ pub(crate) enum ClusterCommand {
     /// Turning it off erases the earlier payloads of all tenants' secrets. The command shows
     /// their number first, and asks for confirmation on a terminal.
     History(ClusterHistoryArgs),
+    /// List the tenants that have a login for a registry
+    ///
+    /// A rotation covers only one tenant, so run this before you revoke a password that several
+    /// tenants may have. For each region and tenant, it prints the number of secrets, and when the
+    /// oldest of their payloads was stored. It covers all regions unless -r names some.
+    ///
+    /// It reads no payload, so it cannot tell which password a tenant has. The query is audited.
+    Logins(ClusterLoginsArgs),
 }
 
 /// `pi cluster upgrade …`.
@@ -355,6 +365,7 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         ClusterCommand::Keys { output } => keys::list(output.format, &open_session(cx).await?).await,
         ClusterCommand::RotateKey { no_wait } => keys::rotate(no_wait, &open_session(cx).await?).await,
         ClusterCommand::History(args) => history::run(&args, &open_session(cx).await?).await,
+        ClusterCommand::Logins(args) => logins::run(&args, cx).await,
         ClusterCommand::SetQuota(args) => set_quota(&args, &open_session(cx).await?).await,
 
         // These commands work on exactly one region.

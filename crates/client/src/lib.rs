@@ -373,6 +373,9 @@ calls! {
     /// Operators, and a tenant's admin: lists one page of tenants, with their quotas.
     Read list_tenants = "list tenants", TenantsClient.list_tenants(
         admin::ListTenantsRequest) -> admin::ListTenantsResponse;
+    /// Operators: lists one page of the tenants that have a login for a registry.
+    Read list_registry_users = "list the users of a registry", TenantsClient.list_registry_users(
+        admin::ListRegistryUsersRequest) -> admin::ListRegistryUsersResponse;
     /// Reads the caller's own API credential.
     Read get_caller = "get caller", CredentialsClient.get_caller(
         admin::GetCallerRequest) -> admin::GetCallerResponse;

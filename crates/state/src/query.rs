@@ -1,8 +1,8 @@
 //! Reads of the state.
 //!
 //! A query reads only what it returns, except for lists with a selector, [`deleted`], [`totals`],
-//! [`expiries()`] and [`verify_digest`]. A query of several steps needs a view that does not change
-//! meanwhile; see the storage contract in `pi-raft`.
+//! [`expiries()`], [`RegistryCount`] and [`verify_digest`]. A query of several steps needs a view that
+//! does not change meanwhile; see the storage contract in `pi-raft`.
 
 mod expiries;
 mod feed;
@@ -10,6 +10,7 @@ mod history;
 mod inventory;
 mod pods;
 mod region;
+mod registry;
 mod secrets;
 mod tenants;
 
@@ -26,6 +27,7 @@ pub use history::*;
 pub use inventory::*;
 pub use pods::*;
 pub use region::*;
+pub use registry::*;
 pub use secrets::*;
 pub use tenants::*;
 

@@ -14,8 +14,9 @@
 //! Gateways and nodes are not callers here: their certificates decide what they may call. Listing
 //! the regions needs no permission.
 //!
-//! **Invariant:** operators have no permission for secrets. A kubelet accesses only the secrets
-//! that its pods name. A tenant never reaches another tenant.
+//! **Invariant:** operators have no permission for secrets, except to count those for one registry
+//! ([`Action::ListRegistryUsers`]). A kubelet accesses only the secrets that its pods name. A tenant
+//! never reaches another tenant.
 
 #[cfg(test)]
 mod tests;
@@ -167,6 +168,8 @@ actions! {
     SetQuota "set_quota" => "set quotas",
     /// Lists tenants with their quotas.
     ListTenants "list_tenants" => "list tenants",
+    /// Counts each tenant's secrets for one registry, without their names or payloads.
+    ListRegistryUsers "list_registry_users" => "list the tenants that use a registry",
     /// Decides whether the region keeps earlier payloads.
     SetHistory "set_history" => "turn secret history on or off",
     /// Reads a node's status.
@@ -238,7 +241,7 @@ impl Action {
                 (On::Region, &[User(MetadataReader), User(Writer), User(Accessor), Kubelet, Operator])
             }
             SetQuota => (On::Tenant, &[Operator]),
-            SetHistory => (On::Region, &[Operator]),
+            SetHistory | ListRegistryUsers => (On::Region, &[Operator]),
             // The state machine also keeps a tenant's changes within the caller's own rights.
             CreateCredential | ChangeCredential | DeleteCredential => {
                 (On::TenantOrRegion, &[User(Manager), Operator])

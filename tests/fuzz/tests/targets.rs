@@ -124,6 +124,7 @@ const NOT_FUZZED: &[&str] = &[
     "Readers/ListReaders",
     "Regions/GetRegion",
     "Regions/ListRegions",
+    "Tenants/ListRegistryUsers",
     "Tenants/ListTenants",
 ];
 

@@ -10,7 +10,7 @@ use clap::Args;
 
 use super::holders::login::Login;
 use super::holders::search::{self, Finding, Search};
-use super::holders::{self, Copies, Holder, Searched};
+use super::holders::{self, Copies, Holder};
 use crate::context::Context;
 use crate::failure::{Cause, EXIT_DIFFERS, Failure, Result};
 use crate::input;
@@ -60,11 +60,12 @@ pub(crate) async fn run(args: &SecretOutdatedArgs, cx: &Context) -> Result {
     let findings = if let Some(exported) = &exported {
         print_exported(&search, exported, cx)
     } else {
-        let Searched { holders, tally: listed, .. } = holders::all(&session).await;
-        tally = listed.with_failures_of(tally);
+        let searched = holders::all(&session).await;
+        tally = searched.tally.with_failures_of(tally);
 
-        let rows = search.rows(&holders, |holder| &holder.logins);
+        let rows = search.rows(&searched.holders, |holder| &holder.logins);
         cx.text(&search::table(&rows));
+        searched.note_other_tenants(search.current.iter().copied(), cx);
         rows.iter().map(|row| row.finding).collect()
     };
 

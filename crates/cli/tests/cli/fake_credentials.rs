@@ -42,7 +42,11 @@ fn not_found(access_key: &str) -> Status {
 
 #[tonic::async_trait]
 impl Credentials for Fake {
-    async fn get_caller(&self, _: Request<GetCallerRequest>) -> Reply<GetCallerResponse> {
+    async fn get_caller(&self, request: Request<GetCallerRequest>) -> Reply<GetCallerResponse> {
+        // This region has had no delivery of revocations.
+        if request.get_ref().region == "isolated" {
+            return Ok(tonic::Response::new(GetCallerResponse::default()));
+        }
         Err(Status::unimplemented("the tests with real regions cover this method"))
     }
 
@@ -180,6 +184,13 @@ impl Tenants for Fake {
             });
             Ok(ListTenantsResponse { tenants: tenants.collect(), next_page_token: String::new() })
         })
+    }
+
+    async fn list_registry_users(
+        &self,
+        _: Request<pi_client::admin::ListRegistryUsersRequest>,
+    ) -> Reply<pi_client::admin::ListRegistryUsersResponse> {
+        Err(Status::unimplemented("the tests with real regions cover this method"))
     }
 
     async fn apply_credential(&self, _: Request<ApplyCredentialRequest>) -> Reply<ApplyCredentialResponse> {

@@ -90,6 +90,7 @@ async fn accesses_and_changes_are_audited_but_metadata_reads_are_not() {
             "delete_node",
             "bootstrap",
             "set_quota",
+            "list_registry_users",
             "set_history",
             "create_credential",
             "change_credential",

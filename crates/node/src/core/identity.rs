@@ -349,6 +349,7 @@ fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
         | Action::GetRegion
         | Action::Bootstrap
         | Action::SetHistory
+        | Action::ListRegistryUsers
         | Action::ReadStatus
         | Action::GetCaller
         | Action::RotateKey

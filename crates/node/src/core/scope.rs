@@ -100,7 +100,8 @@ namespaced!(|_| Ok(None), |_| None =>
     admin::RotateKeyRequest, admin::GetRotationRequest, admin::GetHistoryRequest, admin::SetHistoryRequest,
     admin::InspectRegionRequest, admin::ReserveNodeRequest, admin::AddNodeRequest, admin::RemoveNodeRequest,
     admin::TransferLeaderRequest, admin::DrainNodeRequest, admin::UndrainNodeRequest, admin::MoveNodeRequest,
-    admin::FinalizeUpgradeRequest, admin::ListTenantsRequest, admin::ApplyCredentialRequest);
+    admin::FinalizeUpgradeRequest, admin::ListTenantsRequest, admin::ApplyCredentialRequest,
+    admin::ListRegistryUsersRequest);
 
 /// A pod's manifest may name the namespace. Validating the whole manifest takes too long for
 /// admission, so this reads only that field. The handler checks the namespace again, also if this

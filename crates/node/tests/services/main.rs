@@ -26,6 +26,7 @@ mod node;
 mod pods;
 mod readers;
 mod refusals;
+mod registry_users;
 mod replaced;
 mod restrictions;
 mod retries;

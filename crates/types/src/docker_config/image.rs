@@ -37,6 +37,13 @@ impl ImageName {
         Self::read(without_scheme(server).unwrap_or(server), Kind::Server)
     }
 
+    /// Parses a whole registry, and refuses a path in it. The error never quotes the value.
+    pub fn from_registry(registry: &str) -> Result<Self, Invalid> {
+        Self::from_server(registry).ok().filter(Self::is_registry).ok_or_else(|| {
+            Invalid::new("registry", "Invalid value: must be HOST or HOST:PORT, such as registry.example.com")
+        })
+    }
+
     /// The whole name.
     pub fn as_str(&self) -> &str {
         &self.text

@@ -89,6 +89,12 @@ impl Summary {
         &self.registries
     }
 
+    /// Whether the payload may have a login for `image`. A full list may lack some registries.
+    pub fn may_cover(&self, image: &ImageName) -> bool {
+        let covers = |key: &String| Address::parse(key).is_some_and(|address| address.covers(image));
+        self.registries.len() == SECRET_REGISTRIES_MAX || self.registries.iter().any(covers)
+    }
+
     /// The registries that `old` does not have in any spelling.
     pub fn registries_not_in(&self, old: &Self) -> Vec<String> {
         let mut added = self.registries.clone();

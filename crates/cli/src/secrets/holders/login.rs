@@ -137,6 +137,11 @@ impl Login {
         host(server).is_some_and(|wanted| host(&self.key) == Some(wanted))
     }
 
+    /// The registry's host and port, for messages. A pattern has none.
+    pub(crate) fn exact_host(&self) -> Option<String> {
+        Some(ImageName::from_registry(&host(&self.shown)?).ok()?.host().to_owned())
+    }
+
     /// Whether the login is for the registry of `other`, also by a pattern.
     pub(crate) fn serves_registry_of(&self, other: &Login) -> bool {
         let registry = host(&other.key).and_then(|host| ImageName::from_server(&host).ok());

@@ -2,7 +2,8 @@
 
 use pi_proto::admin::v1::tenants_server::Tenants;
 use pi_proto::admin::v1::{
-    ApplyCredentialRequest, ApplyCredentialResponse, ListTenantsRequest, ListTenantsResponse, Tenant,
+    ApplyCredentialRequest, ApplyCredentialResponse, ListRegistryUsersRequest, ListRegistryUsersResponse,
+    ListTenantsRequest, ListTenantsResponse, Tenant,
 };
 use pi_state::CommandKind;
 use pi_state::query::{self, TenantSummary};
@@ -19,6 +20,13 @@ use crate::validate::validated;
 impl Tenants for Credentials {
     async fn list_tenants(&self, request: Request<ListTenantsRequest>) -> Reply<ListTenantsResponse> {
         serve!(self, request, Action::ListTenants, page_of_tenants)
+    }
+
+    async fn list_registry_users(
+        &self,
+        request: Request<ListRegistryUsersRequest>,
+    ) -> Reply<ListRegistryUsersResponse> {
+        serve!(self, request, Action::ListRegistryUsers, page_of_registry_users)
     }
 
     async fn apply_credential(

@@ -304,3 +304,29 @@ async fn a_rotation_to_a_replaced_login_changes_nothing_without_force() {
     pi.line(&format!("secret rotate db {SERVER} --docker-password=old-pw --force"), Exit::Success).await;
     assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_names_its_tenant_and_the_command_that_finds_the_others() {
+    let (mut cluster, pi) = start("rotate-tenants", SERVER).await;
+    let file = cluster.dir().join("pay.yaml");
+    let create = format!("credential create lead --tenant=pay --role=admin --output={}", file.display());
+    pi.line(&create, Exit::Success).await;
+    let create = format!("secret create db {SERVER} --docker-username=bob --docker-password=old-pw -r {EU}");
+    Pi::with_config(file).line(&create, Exit::Success).await;
+
+    let advice = "cluster logins 127.0.0.1:1";
+    for line in [ROTATE, "secret outdated db"] {
+        assert_has(&pi.line(line, Exit::Success).await, &["only tenant acme was searched", advice]);
+    }
+
+    let rows = async |exit| {
+        let printed = pi.line(advice, exit).await;
+        let rows = printed.lines().filter(|line| line.ends_with('Z'));
+        Vec::from_iter(rows.map(|row| Vec::from_iter(row.split_whitespace().take(3)).join(" ")))
+    };
+    assert_eq!(rows(Exit::Success).await, ["eu-west1 acme 1", "eu-west1 pay 1", "us-central1 acme 2"]);
+    assert_has(&pi.line("cluster logins unused.test", Exit::Success).await, &["No tenant has a login"]);
+
+    cluster.stop(Role::Region, EU, 1).await.unwrap();
+    assert_eq!(rows(Exit::Partial).await, ["us-central1 acme 2"]);
+}

@@ -79,6 +79,7 @@ pub const LINES: &[&str] = &[
     "cluster keys",
     "cluster rotate-key",
     "cluster set-quota acme --secrets=9",
+    "cluster logins registry.example.com",
     "cluster history",
     "cluster history off --yes",
     "config set-credentials new --token=t",

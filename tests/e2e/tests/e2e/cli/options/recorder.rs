@@ -175,6 +175,7 @@ fn answer(method: &str) -> Vec<u8> {
             credentials,
             ..Default::default()
         })),
+        (_, "ListRegistryUsers") => holding(&[admin::RegistryUser::default()]),
         (_, "ListVersions") => {
             holding(&[secrets::Version { secret: Some(secret("db")), ..Default::default() }])
         }
@@ -186,6 +187,11 @@ fn answer(method: &str) -> Vec<u8> {
         ("Secrets" | "History", _) => holding(&[secret("db")]),
         ("Pods", "List") => holding(&["web", "job"].map(pod)),
         ("Pods", _) => holding(&[pod("web")]),
+        (_, "GetCaller") => {
+            let revocations = admin::RevocationState::Applied.into();
+            admin::GetCallerResponse { credential: Some(credential()), revocations, ..Default::default() }
+                .encode_to_vec()
+        }
         ("Credentials", _) => holding(&[credential()]),
         _ => Vec::new(),
     }
