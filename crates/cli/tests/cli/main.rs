@@ -9,6 +9,7 @@ mod compare;
 mod completion;
 mod config;
 mod config_writes;
+mod copy;
 mod credential_copy;
 mod credentials;
 mod docker;

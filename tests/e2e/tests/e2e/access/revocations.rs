@@ -80,6 +80,7 @@ async fn the_status_names_a_revocation_whose_author_the_region_lacks_until_it_is
     // The tenant's copy would give the leaked key the new passwords.
     let copy = format!("secret copy -A --from {EU} -r {US} --yes");
     assert_has(&operator.line(&copy, Exit::Error).await, &["still accepts a revoked key"]);
+    operator.line(&format!("{copy} --force"), Exit::Success).await;
 
     operator.line(&format!("credential copy acme:new --from {EU} -r {US}"), Exit::Success).await;
     operator.eventually_ok(&["cluster", "status", "--ignore-warnings"]).await;
