@@ -15,6 +15,7 @@
 //! `UPDATE_GOLDENFILES=1` corrects the output that the pages show.
 
 mod again;
+mod company;
 mod homes;
 mod keyless;
 mod leak;

@@ -59,6 +59,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/kubernetes-backups.md", "Kubernetes: see `cargo xtask chart`"),
     ("operating/kubernetes-keys.md", "Kubernetes: see `cargo xtask chart`"),
     ("../deploy/README.md", "Docker or Kubernetes"),
+    ("company.md", "Kubernetes: see `company.rs`"),
     ("renewing.md", "a credential helper and Kubernetes: see `roles.rs`"),
     ("operating/oidc.md", "an issuer: see `roles.rs`"),
     ("operating/access-manifests.md", "an issuer: see `keyless.rs`"),
