@@ -1,8 +1,8 @@
 //! Reads of the state.
 //!
 //! A query reads only what it returns, except for lists with a selector, [`deleted`], [`totals`],
-//! [`expiries()`], [`RegistryCount`] and [`verify_digest`]. A query of several steps needs a view that
-//! does not change meanwhile; see the storage contract in `pi-raft`.
+//! [`expiries()`], [`RegistryCount`] and [`verify_digest`]. A query of several steps needs a view
+//! that does not change meanwhile; see the storage contract in `pi-raft`.
 
 mod expiries;
 mod feed;

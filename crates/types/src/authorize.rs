@@ -15,8 +15,8 @@
 //! the regions needs no permission.
 //!
 //! **Invariant:** operators have no permission for secrets, except to count those for one registry
-//! ([`Action::ListRegistryUsers`]). A kubelet accesses only the secrets that its pods name. A tenant
-//! never reaches another tenant.
+//! ([`Action::ListRegistryUsers`]). A kubelet accesses only the secrets that its pods name. A
+//! tenant never reaches another tenant.
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use pi_types::{Namespace, SecretName, TenantId};
 use crate::keys::{SECRETS, secret};
 use crate::store::{Fatal, Read};
 
-/// The secrets of one tenant that may have a login for a registry, as far as batches have read them.
+/// A tenant's secrets that may have a login for a registry, as far as batches have read them.
 #[derive(Clone, Debug, Default)]
 pub struct RegistryCount {
     /// Their number.
@@ -35,7 +35,7 @@ impl RegistryCount {
             })?;
 
         for (secret, stored_ms) in batch {
-            // Stored data: secrets from below log format 7 have no summary, and may be for any registry.
+            // Stored data: a secret from below log format 7 has no summary, so it counts.
             if secret.summary.is_none_or(|summary| summary.may_cover(registry)) {
                 self.secrets += 1;
                 self.oldest_change_ms = Some(stored_ms.min(self.oldest_change_ms.unwrap_or(i64::MAX)));
