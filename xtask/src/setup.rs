@@ -8,6 +8,7 @@
 //! - The guides search payloads with jq.
 //! - xfs_io simulates power cuts (`tests/chaos`), and strace shows which files a command syncs.
 //! - `pi cluster deploy` is tested with a real sshd.
+//! - haproxy and nginx are load balancers in front of a gateway.
 //! - The static clients are tested with dnsmasq, tinyproxy and an old CPU that qemu emulates.
 //! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
 //! - A real Kubernetes needs openssl for a key, and busybox, runc and ip for its node. Its
@@ -26,9 +27,12 @@ use crate::step;
 const REGISTRY: &str = "docker-registry";
 const PROMETHEUS: &str = "prometheus";
 const SSH: &str = "openssh-server";
-/// Packages whose service listens on all interfaces, each with that service. Setup disables the
-/// service of a package that it installs; tests start their own.
-const SERVICES: [(&str, &str); 3] = [(REGISTRY, REGISTRY), (PROMETHEUS, PROMETHEUS), (SSH, "ssh")];
+const HAPROXY: &str = "haproxy";
+const NGINX: &str = "nginx";
+/// Packages that start a server, each with that service. Setup masks the service while it installs
+/// the package, and then disables it. Tests start their own servers.
+const SERVICES: [(&str, &str); 5] =
+    [(REGISTRY, REGISTRY), (PROMETHEUS, PROMETHEUS), (SSH, "ssh"), (HAPROXY, HAPROXY), (NGINX, NGINX)];
 /// Not in [`SERVICES`], because its service is idle unless it is used.
 const RUNTIME: &str = "containerd";
 
@@ -104,6 +108,16 @@ const NEEDS: &[Need] = &[
     Need { purpose: Test, what: "ip", package: "iproute2", present: || is_program("ip") },
     Need { purpose: Test, what: "dnsmasq", package: "dnsmasq-base", present: || is_program("dnsmasq") },
     Need { purpose: Test, what: "tinyproxy", package: "tinyproxy-bin", present: || is_program("tinyproxy") },
+    Need { purpose: Test, what: "haproxy", package: HAPROXY, present: || is_program(HAPROXY) },
+    Need { purpose: Test, what: "nginx", package: NGINX, present: || is_program(NGINX) },
+    Need {
+        purpose: Test,
+        what: "nginx's stream module",
+        package: "libnginx-mod-stream",
+        present: || {
+            !step::on_path("dpkg") || Path::new("/usr/lib/nginx/modules/ngx_stream_module.so").exists()
+        },
+    },
     Need {
         purpose: Test,
         what: "qemu",
@@ -145,35 +159,37 @@ pub fn run(purpose: Purpose) -> Result<()> {
         names.join(", ")
     );
 
-    let runs_services = Path::new("/run/systemd/system").exists();
-    let services = SERVICES.into_iter().filter(|(package, _)| runs_services && packages.contains(package));
-    let services: Vec<_> = services.map(|(_, service)| service).collect();
-    // Recommended packages would add unwanted services and timers.
-    let mut install = vec!["install", "-y", "--no-install-recommends"];
-    install.extend(&packages);
-    let mut line = format!("apt-get update && apt-get {}", install.join(" "));
-    if !services.is_empty() {
-        line += &format!(" && systemctl disable --now {}", services.join(" "));
-    }
+    let line = install_line(&packages);
     if !is_root() {
         bail!("missing: {}. Run this and try again:\n  sudo sh -c '{line}'", names.join(", "));
     }
     eprintln!("missing: {}", names.join(", "));
-    let apt = |args: &[&str]| {
-        let mut command = Command::new("apt-get");
-        command.arg("-qq").args(args).env("DEBIAN_FRONTEND", "noninteractive");
-        command
-    };
-    step::run("apt-get update", &mut apt(&["update"]))?;
-    step::run("apt-get install", &mut apt(&install))?;
-    if !services.is_empty() {
-        let mut disable = Command::new("systemctl");
-        step::run("stop the packages' services", disable.args(["disable", "--now"]).args(&services))?;
-    }
+    let mut install = Command::new("sh");
+    step::run("apt-get install", install.args(["-c", &line]).env("DEBIAN_FRONTEND", "noninteractive"))?;
     match missing.iter().find(|need| !(need.present)()) {
         Some(need) => bail!("{} is still missing after installing {}", need.what, need.package),
         None => Ok(()),
     }
+}
+
+/// The shell command that installs `packages` without starting their [`SERVICES`].
+fn install_line(packages: &[&str]) -> String {
+    // Recommended packages would add unwanted services and timers.
+    let install = format!(
+        "apt-get -qq update && apt-get -qq install -y --no-install-recommends {}",
+        packages.join(" ")
+    );
+
+    let services = SERVICES.into_iter().filter(|(package, _)| packages.contains(package));
+    let services = Vec::from_iter(services.map(|(_, service)| service)).join(" ");
+    if services.is_empty() || !Path::new("/run/systemd/system").exists() {
+        return install;
+    }
+    // The masks are removed even if the installation fails.
+    format!(
+        "systemctl mask --runtime {services} && {install}; code=$?; systemctl unmask --runtime {services}; \
+         [ $code = 0 ] && systemctl disable --now {services}"
+    )
 }
 
 /// Also searches `/usr/sbin`, which is only on root's `PATH`.
