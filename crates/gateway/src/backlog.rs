@@ -242,7 +242,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_short_response_counts_until_the_server_drops_its_data() {
-        let client = Clients::default().add(SourceAddress::Unknown, None);
+        let client = Clients::default().add(SourceAddress::V6([0; 4]), None);
         let body = Body::complete(Some(Frame::data("four".into())), Frame::trailers(Default::default()));
 
         let data = Box::pin(Arc::clone(&client).track_body(body)).frame().await;

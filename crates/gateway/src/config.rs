@@ -2,6 +2,8 @@
 //!
 //! `pi_runtime::config` loads them, and `pi-gateway --dump-config` prints the effective values.
 
+mod network;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,6 +15,8 @@ use pi_runtime::telemetry::Log;
 use pi_types::RegionName;
 use serde::{Deserialize, Serialize};
 
+pub use self::network::Network;
+
 /// Prefix of environment variables: `PI_GATEWAY_LISTEN`, `PI_GATEWAY_LIMITS__CONNECTIONS_MAX`.
 pub const ENV_PREFIX: &str = "PI_GATEWAY";
 
@@ -22,6 +26,12 @@ pub const ENV_PREFIX: &str = "PI_GATEWAY";
 pub struct Config {
     /// Address on which the gateway accepts client connections.
     pub listen: SocketAddr,
+    /// The addresses or networks of your load balancers, such as "10.0.5.0/28". Their connections
+    /// must begin with a PROXY header, version 1 or 2, whose address the audit trail and the limits
+    /// then use. Every machine in these networks can claim any address. SIGHUP applies a change to
+    /// new connections.
+    #[serde(default)]
+    pub proxy_protocol_from: Vec<Network>,
     /// Address (`IP:port`) that serves `/metrics`, `/livez` and `/readyz`; empty disables it. A
     /// non-loopback address requires `[monitor]`.
     #[serde(default = "monitor_listen")]
@@ -106,9 +116,9 @@ pub struct Limits {
     /// Maximum number of concurrent client connections; further ones are refused.
     pub connections_max: usize,
     /// Maximum number of concurrent connections from one source address (for IPv6, one /64);
-    /// further ones are refused. 0 means no limit, for a gateway behind a proxy whose
-    /// address all clients share. It also lifts the limits on incomplete requests and on open
-    /// gRPC health checks.
+    /// further ones are refused. 0 means no limit, for a gateway behind a proxy that sends no PROXY
+    /// header, so that all clients share its address. It also lifts the limits on incomplete
+    /// requests and on open gRPC health checks.
     pub connections_per_address_max: usize,
     /// Maximum sustained rate of new connections per second from one source address; further ones
     /// are refused. 0 means no limit.
@@ -481,6 +491,7 @@ mod tests {
                 "key `limits.public_per_address_per_s`: found 1000001, expected 0 to 1000000",
             ),
             ("limits.unknown", "1", "unknown field"),
+            ("proxy_protocol_from", r#"["lb"]"#, "found `lb`, expected an IP address or a network"),
         ] {
             let error = config(&[(key, value)]).unwrap_err();
             assert!(error.contains(message), "{error}");

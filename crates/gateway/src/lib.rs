@@ -21,6 +21,7 @@
 #![warn(unreachable_pub)]
 
 mod backlog;
+mod balancers;
 mod body;
 mod cancel;
 pub mod config;
@@ -62,6 +63,7 @@ use pi_runtime::shutdown::Shutdown;
 use pi_runtime::tasks::Supervisor;
 use tokio::sync::Semaphore;
 
+use balancers::Balancers;
 use config::Config;
 use metrics::Page;
 use regions::Regions;
@@ -80,6 +82,7 @@ pub struct Server {
     listener: Listener,
     monitor_listener: Option<monitor::Listener>,
     regions: Arc<Regions>,
+    balancers: Arc<Balancers>,
     address: SocketAddr,
     config: Arc<Config>,
     certificates: Certificates,
@@ -98,14 +101,18 @@ impl Server {
             monitor::bind(monitor::address(&config.monitor_listen, &config.monitor)?).await?;
         let config = Arc::new(config);
         let regions = Regions::new(Arc::clone(&config), certificates.clone())?;
-        Ok(Self { listener, monitor_listener, regions, address, config, certificates })
+        let balancers = Arc::new(Balancers::new(&config.proxy_protocol_from));
+        Ok(Self { listener, monitor_listener, regions, balancers, address, config, certificates })
     }
 
-    /// Returns a function that gives the running gateway the regions and their node addresses from
-    /// a reloaded configuration.
-    pub fn region_setter(&self) -> impl Fn(&Config) + Send + use<> {
-        let regions = Arc::clone(&self.regions);
-        move |config| regions.reload(&config.regions)
+    /// Returns a function that gives the running gateway the regions, their node addresses and the
+    /// load balancers from a reloaded configuration.
+    pub fn reloader(&self) -> impl Fn(&Config) + Send + use<> {
+        let (regions, balancers) = (Arc::clone(&self.regions), Arc::clone(&self.balancers));
+        move |config| {
+            regions.reload(&config.regions);
+            balancers.reload(&config.proxy_protocol_from);
+        }
     }
 
     /// The client address, with the actual port if port 0 was configured.
@@ -116,7 +123,7 @@ impl Server {
     /// Serves until `shutdown`. Then reports NOT_SERVING, accepts requests for another
     /// `limits.stop_delay_ms`, and gives open ones `limits.drain_ms` to finish.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
-        let Self { listener, monitor_listener, regions, address, config, certificates } = self;
+        let Self { listener, monitor_listener, regions, balancers, address, config, certificates } = self;
         // Triggered after `shutdown` and the stop delay.
         let draining = Shutdown::new();
         let acceptor = certificates.client_acceptor()?;
@@ -131,6 +138,7 @@ impl Server {
             requests: Semaphore::new(config.limits.requests_max),
             large_requests: Semaphore::new(config.limits.large_requests_max),
             sources,
+            balancers,
             clients: Arc::default(),
             local,
             counts: Arc::clone(&page.requests),

@@ -35,10 +35,10 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     server::run(Some(config.worker_threads), async |shutdown| {
         let server = Server::bind(config.clone()).await?;
         let load = move || arguments.source.load(ENV_PREFIX);
-        let set_regions = server.region_setter();
-        reload::on_hangup(&config, &["log.level", "regions"], load, move |new| {
+        let apply = server.reloader();
+        reload::on_hangup(&config, &["log.level", "proxy_protocol_from", "regions"], load, move |new| {
             level.set(&new.log);
-            set_regions(new);
+            apply(new);
         })?;
         server.run(shutdown).await
     })

@@ -1,6 +1,8 @@
 //! The errors that the gateway itself returns; those of nodes pass through unchanged. Codes,
 //! reasons and texts are in [`pi_proto::problem`].
 
+use std::net::IpAddr;
+
 use pi_proto::metadata::REQUEST_ID;
 use pi_proto::problem::{Capacity, ConnectionLimit, Kind, Problem, Rate, Regions, Streams, Violation};
 use pi_proto::status::Details;
@@ -63,6 +65,11 @@ pub(crate) fn too_many_streams(source: SourceAddress, limit: usize) -> Status {
 pub(crate) fn too_many_connections(source: SourceAddress, TooMany { setting, limit }: TooMany) -> Status {
     let setting = format!("limits.{setting}");
     Kind::ConnectionLimit(ConnectionLimit { source: source.to_string(), setting, limit: limit as u64 }).into()
+}
+
+/// A connection from a load balancer's address begins with something else than a PROXY header.
+pub(crate) fn no_proxy_header(address: IpAddr) -> Status {
+    Kind::ProxyHeaderMissing(address.to_string()).into()
 }
 
 /// The region's nodes name no leader, or one that does not answer.

@@ -3,7 +3,7 @@
 //! This uses hyper without tonic, because forwarding bytes needs neither a router nor codecs.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,20 +17,20 @@ use pi_net::{Acceptor, Listener, Socket, Stream};
 use pi_proto::metadata::{AUDITED_ADDRESS, CLIENT_ADDRESS};
 use pi_runtime::permits::Permit;
 use pi_runtime::shutdown::Shutdown;
-use pi_runtime::telemetry::LogThrottle;
 use tokio::task::JoinSet;
 use tonic::Status;
 
+use crate::balancers::HeaderError;
 use crate::body::status_response;
 use crate::cancel::Cancellable;
 use crate::config::Limits;
 use crate::read_budget::ReadBudget;
 use crate::service::Gateway;
-use crate::source::{ConnectionPermits, SourceAddress};
+use crate::source::{ConnectionPermits, SourceAddress, TooMany};
 use crate::{refusal, repeated};
 
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The lifetime of a connection that is open only to report the limit that it exceeds.
+/// The lifetime of a connection that is open only to report why it is refused.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// HTTP/2 pings detect a client that disappeared without closing its connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -46,6 +46,22 @@ const PENDING_RESETS_MAX: usize = 32;
 /// Pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// A connection before its handshake.
+struct Accepted {
+    socket: Socket,
+    caller: Caller,
+    acceptor: Acceptor,
+    gateway: Arc<Gateway>,
+}
+
+/// The client of a connection.
+#[derive(Clone, Copy)]
+struct Caller {
+    address: SocketAddr,
+    /// Whether the connection comes from a load balancer.
+    is_forwarded: bool,
+}
+
 /// Serves until shutdown, then until the open requests have ended or the drain time is over.
 pub(crate) async fn serve(
     listener: Listener,
@@ -53,7 +69,6 @@ pub(crate) async fn serve(
     gateway: Arc<Gateway>,
 ) -> anyhow::Result<()> {
     let mut connections = JoinSet::new();
-    let mut throttle = LogThrottle::default();
     loop {
         let (socket, remote) = tokio::select! {
             () = gateway.draining.requested() => break,
@@ -67,21 +82,21 @@ pub(crate) async fn serve(
                 }
             },
         };
-        let source = SourceAddress::of(Some(remote.ip()));
-        match gateway.sources.connection(source) {
-            Ok(held) => {
-                _ = connections.spawn(connection(socket, acceptor.clone(), Arc::clone(&gateway), held))
+        let caller = Caller { address: remote, is_forwarded: gateway.balancers.contains(remote.ip()) };
+        let accepted = Accepted { socket, caller, acceptor: acceptor.clone(), gateway: Arc::clone(&gateway) };
+        if caller.is_forwarded {
+            match gateway.sources.unassigned_connection() {
+                Ok(of_all) => _ = connections.spawn(forwarded(accepted, of_all)),
+                // The client gets no error, because the gateway would have to wait for the header.
+                Err(why) => gateway.sources.log_refusal(remote, why),
             }
-            Err(why) => {
-                // At most one log line per second. `others` counts those that were skipped.
-                if let Some(others) = throttle.allow() {
-                    let (setting, limit) = (why.setting, why.limit);
-                    tracing::warn!(%remote, setting, limit, others, "refused a connection: limit reached");
-                }
-                // A limited number of refused clients get an error. The others are just closed.
-                if let Some(held) = gateway.sources.explanation() {
-                    let status = refusal::too_many_connections(source, why);
-                    connections.spawn(refuse(socket, acceptor.clone(), Arc::clone(&gateway), status, held));
+        } else {
+            match gateway.sources.connection(caller.source()) {
+                Ok(held) => _ = connections.spawn(connection(accepted, held)),
+                Err(why) => {
+                    if let Some(refusing) = refuse_for_limit(accepted, why) {
+                        connections.spawn(refusing);
+                    }
                 }
             }
         }
@@ -115,22 +130,62 @@ fn builder(limits: &Limits) -> http2::Builder<TokioExecutor> {
     builder
 }
 
-/// The [`CLIENT_ADDRESS`] header for a client on another machine. Nodes may accept unsigned tokens
-/// from loopback, and without the header every client of a local gateway would look local.
-fn outside_address(remote: Option<IpAddr>) -> Option<HeaderValue> {
-    remote.is_none_or(|remote| !remote.is_loopback()).then(|| address_header(remote))
+impl Caller {
+    fn source(self) -> SourceAddress {
+        SourceAddress::of(self.address.ip())
+    }
+
+    fn address_header(self) -> HeaderValue {
+        self.address.ip().to_string().parse().expect("an IP address is ASCII")
+    }
+
+    /// The [`CLIENT_ADDRESS`] header for a client on another machine. Nodes may accept unsigned
+    /// tokens from loopback, and without the header every client of a local gateway would look
+    /// local.
+    fn outside_address(self) -> Option<HeaderValue> {
+        if !self.address.ip().is_loopback() {
+            return Some(self.address_header());
+        }
+        // A loopback address that a balancer reports is no proof of a client on this machine.
+        self.is_forwarded.then(|| HeaderValue::from_static("unknown"))
+    }
 }
 
-fn address_header(remote: Option<IpAddr>) -> HeaderValue {
-    let address = remote.and_then(|remote| remote.to_string().parse().ok());
-    address.unwrap_or(HeaderValue::from_static("unknown"))
+/// Reads the PROXY header of a load balancer's connection, and then admits the caller that it
+/// names. Until then, only `of_all` counts the connection.
+async fn forwarded(mut accepted: Accepted, of_all: Permit<()>) {
+    let (gateway, balancer) = (Arc::clone(&accepted.gateway), accepted.caller.address);
+    let header = gateway.balancers.read_caller(&mut accepted.socket, balancer);
+    match gateway.draining.run(header).await {
+        Some(Ok(address)) => accepted.caller.address = address,
+        Some(Err(HeaderError::Missing)) => {
+            drop(of_all);
+            if let Some(held) = gateway.sources.explanation() {
+                refuse(accepted, refusal::no_proxy_header(balancer.ip()), held).await;
+            }
+            return;
+        }
+        Some(Err(_)) | None => return,
+    }
+
+    match gateway.sources.assign(of_all, accepted.caller.source()) {
+        Ok(held) => connection(accepted, held).await,
+        Err(why) => {
+            if let Some(refusing) = refuse_for_limit(accepted, why) {
+                refusing.await;
+            }
+        }
+    }
 }
 
 /// `None` if the client sends nothing or fails the handshake.
-async fn handshake(mut socket: Socket, acceptor: Acceptor) -> Option<Stream> {
+async fn handshake(Accepted { mut socket, caller, acceptor, gateway }: Accepted) -> Option<Stream> {
     let Ok(Ok(true)) = tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.wait_for_data()).await else {
         return None;
     };
+    if !caller.is_forwarded && gateway.balancers.refuses_header(&mut socket, caller.address).await {
+        return None;
+    }
     acceptor
         .accept(socket)
         .await
@@ -138,16 +193,20 @@ async fn handshake(mut socket: Socket, acceptor: Acceptor) -> Option<Stream> {
         .ok()
 }
 
+/// Logs that a connection exceeds a limit, and returns the work of reporting that to the client.
+/// Only a limited number of refused clients get an error. The others are just closed.
+fn refuse_for_limit(accepted: Accepted, why: TooMany) -> Option<impl Future<Output = ()>> {
+    accepted.gateway.sources.log_refusal(accepted.caller.address, why);
+    let held = accepted.gateway.sources.explanation()?;
+    let status = refusal::too_many_connections(accepted.caller.source(), why);
+    Some(refuse(accepted, status, held))
+}
+
 /// Answers the first requests of a connection with `status`, and closes it.
-async fn refuse(
-    socket: Socket,
-    acceptor: Acceptor,
-    gateway: Arc<Gateway>,
-    status: Status,
-    _held: Permit<()>,
-) {
+async fn refuse(accepted: Accepted, status: Status, _held: Permit<()>) {
     let refusing = async move {
-        let Some(stream) = handshake(socket, acceptor).await else { return };
+        let builder = builder(&accepted.gateway.config.limits);
+        let Some(stream) = handshake(accepted).await else { return };
         // `Shutdown` is used here as a plain signal: the first request triggers it. `answered.run`
         // then returns `None`, and the connection is closed gracefully.
         let answered = Shutdown::new();
@@ -160,7 +219,7 @@ async fn refuse(
             std::future::ready(Ok::<_, Infallible>(answer))
         });
 
-        let connection = builder(&gateway.config.limits).serve_connection(TokioIo::new(stream), service);
+        let connection = builder.serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
         if answered.run(connection.as_mut()).await.is_none() {
             connection.as_mut().graceful_shutdown();
@@ -171,19 +230,17 @@ async fn refuse(
 }
 
 /// Serves one admitted connection. `_held` counts it against the limits until it ends.
-async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _held: ConnectionPermits) {
+async fn connection(accepted: Accepted, _held: ConnectionPermits) {
     // Needed because after an unanswered ping, hyper would wait forever to write its GOAWAY.
-    if let Err(error) = socket.set_stall_timeout(KEEPALIVE_TIMEOUT) {
+    if let Err(error) = accepted.socket.set_stall_timeout(KEEPALIVE_TIMEOUT) {
         tracing::debug!(%error, "cannot set a timeout on a client connection");
     }
 
-    let Some(Some(stream)) = gateway.draining.run(handshake(socket, acceptor)).await else { return };
-    let peer = stream.info().remote;
-    let remote = peer.map(|remote| remote.ip());
-    let (outside, source) = (outside_address(remote), SourceAddress::of(remote));
-    let audited = address_header(remote);
+    let (gateway, caller) = (Arc::clone(&accepted.gateway), accepted.caller);
+    let Some(Some(stream)) = gateway.draining.run(handshake(accepted)).await else { return };
+    let (audited, outside) = (caller.address_header(), caller.outside_address());
     let (builder, draining) = (builder(&gateway.config.limits), gateway.draining.clone());
-    let client = gateway.clients.add(source, peer);
+    let client = gateway.clients.add(caller.source(), stream.info().remote);
     // `backlog.rs` triggers this to drop a connection that has too many unread responses.
     let closing = client.closing.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {

@@ -36,6 +36,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use crate::backlog::{AnswerKind, Client, Clients};
+use crate::balancers::Balancers;
 use crate::body::{Body, grpc_response, status_response, status_trailers};
 use crate::cancel::Progress;
 use crate::config::Config;
@@ -66,6 +67,7 @@ pub(crate) struct Gateway {
     pub(crate) requests: Semaphore,
     pub(crate) large_requests: Semaphore,
     pub(crate) sources: Sources,
+    pub(crate) balancers: Arc<Balancers>,
     pub(crate) clients: Arc<Clients>,
     /// Health and reflection.
     pub(crate) local: Routes,

@@ -9,7 +9,7 @@
 //! Memory is bounded: counters by the number of connections, and rates by [`KEPT_MAX`].
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use parking_lot::Mutex;
 use pi_runtime::permits::{Permit, Permits};
@@ -45,19 +45,16 @@ pub(crate) enum SourceAddress {
     V4(Ipv4Addr),
     /// The first four groups.
     V6([u16; 4]),
-    /// All clients with an unknown address count as one source.
-    Unknown,
 }
 
 impl SourceAddress {
-    pub(crate) fn of(address: Option<IpAddr>) -> Self {
-        match address.map(|address| address.to_canonical()) {
-            Some(IpAddr::V4(address)) => Self::V4(address),
-            Some(IpAddr::V6(address)) => {
+    pub(crate) fn of(address: IpAddr) -> Self {
+        match address.to_canonical() {
+            IpAddr::V4(address) => Self::V4(address),
+            IpAddr::V6(address) => {
                 let [a, b, c, d, ..] = address.segments();
                 Self::V6([a, b, c, d])
             }
-            None => Self::Unknown,
         }
     }
 }
@@ -67,7 +64,6 @@ impl fmt::Display for SourceAddress {
         match self {
             Self::V4(address) => write!(f, "address {address}"),
             Self::V6([a, b, c, d]) => write!(f, "network {}/64", Ipv6Addr::new(*a, *b, *c, *d, 0, 0, 0, 0)),
-            Self::Unknown => f.write_str("an unknown address"),
         }
     }
 }
@@ -80,6 +76,7 @@ pub(crate) struct Sources {
     all_connections: Permits<()>,
     connections: Permits<SourceAddress>,
     new_connections: RateLimit<SourceAddress>,
+    connections_log: Mutex<LogThrottle>,
     /// Answers that need no credential.
     public: RateLimit<SourceAddress>,
     local_streams: Permits<SourceAddress>,
@@ -109,15 +106,16 @@ impl Sources {
             refusals.get_or_create(&[("limit", setting)]).inc_by(0);
         }
 
-        // Behind a proxy, one address stands for all clients. An operator then sets
-        // `connections_per_address_max` to 0, which means no limit. That also turns off the limits
-        // of streams and of incomplete requests.
+        // Behind a proxy without the PROXY header, one address stands for all clients. An operator
+        // then sets `connections_per_address_max` to 0, which means no limit. That also turns off
+        // the limits of streams and of incomplete requests.
         let streams_max = if limits.connections_per_address_max == 0 { 0 } else { LOCAL_STREAMS_MAX };
 
         Self {
             all_connections: Permits::new(limits.connections_max),
             connections: Permits::new(limits.connections_per_address_max),
             new_connections: rate(limits.connections_per_address_per_s, limits.connections_per_address_burst),
+            connections_log: Mutex::default(),
             public: rate(limits.public_per_address_per_s, limits.public_per_address_burst),
             local_streams: Permits::new(streams_max),
             local_streams_log: Mutex::default(),
@@ -131,16 +129,31 @@ impl Sources {
 
     /// Admits a connection that was just accepted, before its handshake costs anything.
     pub(crate) fn connection(&self, source: SourceAddress) -> Result<ConnectionPermits, TooMany> {
-        let refuse = |setting, limit| {
-            self.count_refusal(setting);
-            TooMany { setting, limit }
-        };
-        let of_all =
-            self.all_connections.take(()).ok_or_else(|| refuse(IN_TOTAL, self.all_connections.max()))?;
+        self.assign(self.unassigned_connection()?, source)
+    }
+
+    /// Admits a connection under the total limit only, because its source is not known yet.
+    pub(crate) fn unassigned_connection(&self) -> Result<Permit<()>, TooMany> {
+        self.all_connections.take(()).ok_or_else(|| self.too_many(IN_TOTAL, self.all_connections.max()))
+    }
+
+    /// Admits a connection under its source's limits, too.
+    pub(crate) fn assign(
+        &self,
+        of_all: Permit<()>,
+        source: SourceAddress,
+    ) -> Result<ConnectionPermits, TooMany> {
         let of_source =
-            self.connections.take(source).ok_or_else(|| refuse(CONCURRENT, self.connections.max()))?;
-        self.new_connections.take(&source).map_err(|exceeded| refuse(PER_SECOND, exceeded.per_s as usize))?;
+            self.connections.take(source).ok_or_else(|| self.too_many(CONCURRENT, self.connections.max()))?;
+        self.new_connections.take(&source).map_err(|it| self.too_many(PER_SECOND, it.per_s as usize))?;
         Ok((of_all, of_source))
+    }
+
+    /// Logs a refused connection, at most once a second. `others` counts the skipped lines.
+    pub(crate) fn log_refusal(&self, remote: SocketAddr, TooMany { setting, limit }: TooMany) {
+        if let Some(others) = self.connections_log.lock().allow() {
+            tracing::warn!(%remote, setting, limit, others, "refused a connection: limit reached");
+        }
     }
 
     /// Admits a refused connection for long enough to report the limit.
@@ -167,10 +180,15 @@ impl Sources {
                 limit,
                 others,
                 "refused a gRPC health or reflection call: too many open streams. Behind a proxy, set \
-                 limits.{CONCURRENT} to 0"
+                 limits.{CONCURRENT} to 0, or list the proxy in proxy_protocol_from"
             );
         }
         permit.ok_or(limit)
+    }
+
+    fn too_many(&self, setting: &'static str, limit: usize) -> TooMany {
+        self.count_refusal(setting);
+        TooMany { setting, limit }
     }
 
     fn count_refusal(&self, setting: &'static str) {
@@ -183,7 +201,7 @@ mod tests {
     use super::*;
 
     fn source(text: &str) -> SourceAddress {
-        SourceAddress::of(Some(text.parse().unwrap()))
+        SourceAddress::of(text.parse().unwrap())
     }
 
     #[test]
@@ -257,14 +275,10 @@ mod tests {
             public_per_address_per_s: 0,
             ..Limits::default()
         };
-        let sources = Sources::new(&limits);
-        let permits: Vec<_> =
-            (0..10_000).map(|_| sources.connection(SourceAddress::Unknown).unwrap()).collect();
-        (0..10_000).for_each(|_| sources.public.take(&SourceAddress::Unknown).unwrap());
-        assert_eq!(
-            sources.connection(SourceAddress::Unknown).err(),
-            Some(TooMany { setting: IN_TOTAL, limit: 10_000 })
-        );
+        let (sources, one) = (Sources::new(&limits), source("192.0.2.1"));
+        let permits: Vec<_> = (0..10_000).map(|_| sources.connection(one).unwrap()).collect();
+        (0..10_000).for_each(|_| sources.public.take(&one).unwrap());
+        assert_eq!(sources.connection(one).err(), Some(TooMany { setting: IN_TOTAL, limit: 10_000 }));
         drop(permits);
     }
 }

@@ -16,7 +16,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use pi_runtime::platform;
 use socket2::SockRef;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio_util::either::Either;
 use tonic::transport::server::TcpIncoming;
@@ -185,9 +185,22 @@ impl Socket {
 
     /// Waits for the first byte without consuming it. Returns `false` if the peer closes first.
     pub async fn wait_for_data(&mut self) -> io::Result<bool> {
+        self.peek(&mut [0]).await.map(|bytes| bytes > 0)
+    }
+
+    /// Waits for data, and copies it without consuming it. Returns 0 if the peer closes first.
+    pub async fn peek(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Self::Kernel(socket) => socket.peek(&mut [0]).await.map(|bytes| bytes > 0),
-            Self::Simulated(bytes, _) => bytes.fill_buf().await.map(|sent| !sent.is_empty()),
+            Self::Kernel(socket) => socket.peek(buffer).await,
+            Self::Simulated(bytes, _) => io::Read::read(&mut bytes.fill_buf().await?, buffer),
+        }
+    }
+
+    /// Fills `buffer` with bytes that precede the handshake.
+    pub async fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Kernel(socket) => socket.read_exact(buffer).await,
+            Self::Simulated(bytes, _) => bytes.read_exact(buffer).await,
         }
     }
 }

@@ -87,6 +87,8 @@ gateway:
   replicas: 2
   service:
     type: LoadBalancer
+    # If one of these turns on the PROXY protocol, the cluster file must list the balancer in
+    # `gateway_settings.proxy_protocol_from`: docs/operating/load-balancers.md.
     annotations: {}
     # Only for the type LoadBalancer. Kubernetes does not let an upgrade change the class.
     loadBalancerSourceRanges: []

@@ -222,6 +222,7 @@ pub fn gateway_config(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>
     use pi_gateway::config::{Limits, Reflection, Region};
     GatewayConfig {
         listen: (address, GATEWAY_PORT).into(),
+        proxy_protocol_from: Vec::new(),
         monitor_listen: String::new(),
         monitor: Default::default(),
         worker_threads: 1,

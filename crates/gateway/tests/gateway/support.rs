@@ -39,7 +39,7 @@ pub struct Gateway {
     pub address: SocketAddr,
     pub shutdown: Shutdown,
     pub running: tokio::task::JoinHandle<anyhow::Result<()>>,
-    set_regions: Box<dyn Fn(&Config) + Send>,
+    pub reloader: Box<dyn Fn(&Config) + Send>,
 }
 
 impl Gateway {
@@ -50,15 +50,15 @@ impl Gateway {
     pub async fn serve(config: Config) -> Gateway {
         let server = Server::bind(config).await.unwrap();
         let (address, shutdown) = (server.local_address(), Shutdown::new());
-        let set_regions = Box::new(server.region_setter());
+        let reloader = Box::new(server.reloader());
         let running = tokio::spawn(server.run(shutdown.clone()));
-        Gateway { address, shutdown, running, set_regions }
+        Gateway { address, shutdown, running, reloader }
     }
 
     /// Reloads a configuration in which the region `eu` has these contacts.
     pub fn reload(&self, contacts: &[&Fake]) {
         let regions = [("eu", contacts.iter().map(|node| node.address).collect())];
-        (self.set_regions)(&config("insecure_plaintext = true", &regions, &[]));
+        (self.reloader)(&config("insecure_plaintext = true", &regions, &[]));
     }
 
     /// Starts a gateway for one region and waits until it has found the leader.

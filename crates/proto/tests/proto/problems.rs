@@ -161,6 +161,7 @@ fn every_reason_settles_earlier_attempts_or_is_known_not_to() {
         reason::REGION_UNAVAILABLE,
         reason::OUTCOME_UNKNOWN,
         reason::OVERLOADED,
+        reason::PROXY_HEADER_MISSING,
         reason::WATCH_TOO_OLD,
         reason::UNAUTHENTICATED,
         reason::PERMISSION_DENIED,

@@ -39,7 +39,7 @@ const FORMATTED_FILE: &str = "formatted";
 /// The file that a formatted data directory has.
 pub(crate) const MARKER_FILE: &str = "marker.json";
 /// The keys and sections that a gateway applies at SIGHUP.
-const GATEWAY_RELOADED: &[&str] = &["log.level", "regions"];
+const GATEWAY_RELOADED: &[&str] = &["log.level", "proxy_protocol_from", "regions"];
 /// A file in a server's key directory with the settings that wait for a restart. Its first line is
 /// the [`Machine::run_id`] of the process that lacks them.
 const RESTART_FILE: &str = "needs-restart";

@@ -3,6 +3,7 @@
 mod addresses;
 mod allocator;
 mod backup;
+mod balancers;
 mod deploy;
 mod lifecycle;
 mod monitoring;

@@ -26,7 +26,8 @@ A server does not start if a key is unknown or a value is invalid. It reports al
 
 A required setting in an optional section is required only if that section is present. Changes need
 a restart, with these exceptions: certificate files other than `pull.registry_ca` are reloaded when
-they change, and SIGHUP applies `log.level`, a node's `issuers` and a gateway's `regions`.
+they change, and SIGHUP applies `log.level`, a node's `issuers`, and a gateway's `regions` and
+`proxy_protocol_from`.
 ";
 /// Types that are strings in TOML.
 const TEXTS: [&str; 13] = [
@@ -209,7 +210,7 @@ impl Program {
                 "f64" | "u32" | "u64" | "usize" => ("number", &WRONG_NUMBERS),
                 "bool" => ("`true` or `false`", &[]),
                 "PathBuf" => ("path", &[WRONG_TEXT]),
-                "Vec<String>" => ("list of strings", &[]),
+                "Vec<Network>" | "Vec<String>" => ("list of strings", &[]),
                 "BTreeMap<String, String>" => ("table of strings", &[]),
                 kind if TEXTS.contains(&kind) => ("string", &[WRONG_TEXT]),
                 kind => panic!("{key} in {file} is a {kind}: is it a section, or a text?"),
