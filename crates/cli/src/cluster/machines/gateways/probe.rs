@@ -23,8 +23,10 @@ use pi_cluster_file::gateways::{GatewayState, State};
 use pi_cluster_file::{Gateway, Host};
 use pi_net::PeerIdentity;
 use pi_proto::admin::v1::members_client::MembersClient;
+use pi_proto::reason;
 use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
+use pi_proto::status::reason_of;
 use pi_runtime::causes;
 use pi_runtime::host::without_port;
 use rustls::pki_types::CertificateDer;
@@ -32,7 +34,7 @@ use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Extensions, Request};
+use tonic::{Extensions, Request, Status};
 
 use self::rules::{Certificates, Expected, ProbeError};
 use super::super::dial::{self, Connection};
@@ -53,6 +55,8 @@ pub(super) struct Probe<'a> {
     /// The names under which clients reach every gateway: `gateway_names` of the cluster file, and
     /// the servers in the configuration of `pi` that are no gateway's host.
     shared_names: Vec<Host>,
+    /// Whether `pi` is configured for another address than the gateways', such as a balancer's.
+    has_other_route: bool,
 }
 
 /// The result of asking one gateway.
@@ -70,13 +74,15 @@ impl<'a> Probe<'a> {
     pub(super) fn new(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
         let settings = file.client_settings(cx);
         let servers = settings.iter().flat_map(|settings| settings.endpoints().unwrap_or_default());
+        let has_other_route =
+            servers.clone().any(|server| file.cluster.gateways.iter().all(|it| it.address() != *server));
         let configured =
             servers.filter_map(|server| without_port(server.trim_start_matches("https://")).parse().ok());
         let shared =
             configured.filter(|name| file.cluster.gateways.iter().all(|gateway| gateway.host != *name));
         let shared_names = file.cluster.gateway_names.iter().cloned().chain(shared).collect();
         let trust = file.trusted_cas(cx).ok().flatten().and_then(|cas| Trust::new(cas, "h2"));
-        Self { file, trust, shared_names }
+        Self { file, trust, shared_names, has_other_route }
     }
 
     /// The likely causes of a certificate's unknown issuer.
@@ -205,7 +211,17 @@ impl<'a> Probe<'a> {
         stream: TlsStream<Connection>,
     ) -> Result<(BTreeMap<String, bool>, String), ProbeError> {
         let listed = timeout(ANSWER_TIMEOUT, list_regions(stream)).await.map_err(|_| no_response())?;
-        let listed = listed.map_err(ProbeError::Down)?;
+        let listed = listed.map_err(|status| {
+            // The gateway takes this machine for a load balancer. That is a fault only if it locks
+            // `pi` out.
+            let wants_header = reason_of(&status).as_deref() == Some(reason::PROXY_HEADER_MISSING);
+            let cause = if wants_header { status.message().to_owned() } else { causes::text(&status) };
+            if wants_header && self.has_other_route {
+                ProbeError::NotAsked(cause)
+            } else {
+                ProbeError::Down(cause)
+            }
+        })?;
 
         // A region that has left the file does not count.
         let regions = listed.regions.into_iter().filter(|it| self.file.all_regions.contains(&it.name));
@@ -279,9 +295,9 @@ fn no_response() -> ProbeError {
     ))
 }
 
-pub(super) async fn list_regions(stream: TlsStream<Connection>) -> Result<ListRegionsResponse, String> {
+pub(super) async fn list_regions(stream: TlsStream<Connection>) -> Result<ListRegionsResponse, Status> {
     let response = RegionsClient::new(channel(stream)).list_regions(ListRegionsRequest {}).await;
-    response.map(tonic::Response::into_inner).map_err(|status| causes::text(&status))
+    response.map(tonic::Response::into_inner)
 }
 
 /// A channel that uses only this connection. Its URI is a placeholder, and is never dialled.

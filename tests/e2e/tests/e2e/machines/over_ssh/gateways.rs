@@ -227,3 +227,25 @@ async fn a_restore_reads_the_members_behind_a_gateway_whose_certificate_lacks_it
     let printed = run(&machines, &format!("{CONFIRMED} --dry-run --server {name}:7100"), Exit::Success).await;
     assert_has(&printed, &["still serves", "would be restored"]);
 }
+
+#[tokio::test]
+async fn a_list_of_balancers_with_the_operators_address_blocks_neither_a_restart_nor_its_correction() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    write_with_gateways(&machines, &BOTH, THREE_NODES);
+    run(&machines, "deploy", Exit::Success).await;
+
+    let config = cluster.root(BOTH[0]).join("etc/pi-gateway.toml");
+    let listed = format!("proxy_protocol_from = ['127.0.0.1']\n{}", fs::read_to_string(&config).unwrap());
+    fs::write(&config, listed).unwrap();
+    machines.systemctl(BOTH[0], "restart pi-gateway");
+
+    // For `pi`, any address that the file lacks is a balancer's.
+    let restart =
+        format!("restart --gateways --server {}:7100,{}:7100", cluster.host(BOTH[1]), cluster.host(77));
+    let unchecked = format!("cannot check whether the gateway on {} serves", cluster.host(BOTH[0]));
+    assert_has(&run(&machines, &restart, Exit::Success).await, &[&unchecked, "proxy_protocol_from"]);
+
+    run(&machines, "deploy --take-over", Exit::Success).await;
+    assert_serves(&machines, BOTH[0]).await;
+}
