@@ -36,6 +36,9 @@ impl FromStr for CredentialName {
     /// The error does not quote the text, which could be a secret key.
     fn from_str(text: &str) -> Result<Self, String> {
         const LOOK_UP: &str = "To look it up: `pi credential list`";
+
+        // `-o name` prints this prefix.
+        let text = text.strip_prefix("credential/").unwrap_or(text);
         if text.starts_with("PIAK") {
             return text.parse().map(Self::AccessKey).map_err(|invalid| format!("{invalid}. {LOOK_UP}"));
         }
