@@ -3,6 +3,7 @@
 //! `pi-auth` generates keys and signs tokens, `pi-state` stores the records, and
 //! [`crate::authorize`] defines what a grant allows.
 
+mod excess;
 mod restrictions;
 mod roles;
 
@@ -16,6 +17,7 @@ use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 use crate::{Invalid, PrincipalName, RegionName, TenantId};
 
 pub use crate::name::{IssuerName, NodeName};
+pub use excess::excess;
 pub use restrictions::{Binding, Namespaces, RawRestrictions, Restrictions, Scope};
 pub use roles::{InvalidRoles, Role, Roles};
 

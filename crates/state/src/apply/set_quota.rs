@@ -2,13 +2,14 @@
 //! enforce them.
 
 use pi_types::TenantId;
-use pi_types::limits::{PODS_QUOTA_MAX, SECRETS_QUOTA_MAX};
+use pi_types::limits::{PODS_QUOTA_DEFAULT, PODS_QUOTA_MAX, SECRETS_QUOTA_DEFAULT, SECRETS_QUOTA_MAX};
 
 use super::{Handled, Txn, invalid};
-use crate::Outcome;
+use crate::{Outcome, REMOVABLE_QUOTAS};
 
 impl Txn<'_> {
     /// Sets the given quotas. A quota below the current use deletes nothing, but refuses creates.
+    /// Setting the default removes the tenant's own quota.
     ///
     /// Users see their quotas, so a change advances the region's revision. No watch reports it.
     pub(super) fn set_quota(
@@ -23,10 +24,15 @@ impl Txn<'_> {
                 return invalid(field, format!("the quota must be at most {limit}, but is {quota}"));
             }
         }
+
+        let keeps_defaults = self.header.log_format < REMOVABLE_QUOTAS;
+        let own = |quota: Option<u32>, default| quota.filter(|quota| keeps_defaults || *quota != default);
+
         let record = self.tenant(Some(tenant))?;
         let before = (record.secrets_quota(), record.pods_quota());
-        record.secrets_max = secrets.or(record.secrets_max);
-        record.pods_max = pods.or(record.pods_max);
+        record.secrets_max = own(secrets.or(record.secrets_max), SECRETS_QUOTA_DEFAULT);
+        record.pods_max = own(pods.or(record.pods_max), PODS_QUOTA_DEFAULT);
+
         let used = record.secrets;
         let quota = record.secrets_quota();
         if (quota, record.pods_quota()) != before {

@@ -21,9 +21,13 @@ pub struct Region {
 
 impl Region {
     pub fn new() -> Self {
+        Self::in_format(NEWEST_FORMAT)
+    }
+
+    pub fn in_format(format: u32) -> Self {
         let mut state = MemoryState::new();
         let mut txn = Txn::begin(&state).unwrap();
-        txn.begin_with_format(NEWEST_FORMAT);
+        txn.begin_with_format(format);
         let applied = txn.finish().unwrap();
         state.absorb(applied.ops);
         Self { state, now_ms: EPOCH_MS, index: 0 }

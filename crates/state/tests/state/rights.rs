@@ -157,10 +157,11 @@ fn a_tenant_revokes_any_of_its_credentials_but_gives_none_more_than_its_own_righ
 }
 
 #[test]
-fn a_declared_credential_gets_new_roles_and_only_on_request_new_restrictions() {
+fn a_declared_credential_gets_new_restrictions_only_on_request_or_if_they_narrow_it() {
     let stored = credential(access_key(1), expiring("pull", EXPIRY_MS));
     let with_grant = |grant| NewCredential { grant, ..stored.clone() };
     let later = with_grant(expiring("pull", EXPIRY_MS + 1));
+    let earlier = with_grant(expiring("pull", EXPIRY_MS - 1));
 
     // The change comes 5 ms after the creation. `age_ms` is the credential's age afterwards, which
     // new restrictions reset to 0. It is `None` if the change is refused.
@@ -170,6 +171,9 @@ fn a_declared_credential_gets_new_roles_and_only_on_request_new_restrictions() {
         (later.clone(), true, false, Some(0)),
         (later.clone(), false, false, None),
         (later, true, true, None),
+        (earlier.clone(), false, false, Some(0)),
+        (earlier, false, true, Some(0)),
+        (with_grant(expiring("access", EXPIRY_MS - 1)), false, false, None),
         (with_grant(user("zeta", "pull")), true, false, None),
         (NewCredential { principal: parse("bob"), ..stored.clone() }, true, false, None),
         (NewCredential { public_key: PublicKey::NONE, ..stored.clone() }, true, false, None),
@@ -193,5 +197,24 @@ fn a_declared_credential_gets_new_roles_and_only_on_request_new_restrictions() {
         let now = query::credential(&region.state, &access_key_id).unwrap().unwrap();
         let expected = age_ms.map_or((&stored.grant, 5), |age_ms| (&new.grant, age_ms));
         assert_eq!(((&now.grant, region.now_ms - now.created_ms), now.disabled), (expected, disabled));
+    }
+}
+
+#[test]
+fn narrowing_without_replace_and_removing_a_quota_need_format_11() {
+    for (format, refusal, tenants) in [(10, Some(Reject::CredentialExists), 2), (11, None, 1)] {
+        let mut region = Region::in_format(format);
+        let put = CommandKind::PutCredential(credential(access_key(1), expiring("pull", EXPIRY_MS)));
+        region.run("acme", put);
+
+        let credential = credential(access_key(1), expiring("pull", EXPIRY_MS - 1));
+        assert_eq!(
+            region.refusal("acme", CommandKind::ApplyCredential { credential, replace: false }),
+            refusal
+        );
+
+        region.run("zeta", CommandKind::SetQuota { secrets_max: Some(50), pods_max: None });
+        region.run("zeta", CommandKind::SetQuota { secrets_max: Some(8), pods_max: Some(20) });
+        assert_eq!(query::tenants(&region.state, None, 9).unwrap().0.len(), tenants);
     }
 }

@@ -3,9 +3,9 @@
 //! ids and the *log format* (the region's feature level).
 
 use pi_state::query::AuditHead;
-use pi_state::{CLOCKS_MAY_GO_BACK, NewCredential, Outcome, Reject, WrappedSeed};
+use pi_state::{CLOCKS_MAY_GO_BACK, NewCredential, Outcome, Reject, UNFORCED_NARROWING, WrappedSeed};
 use pi_types::SeedId;
-use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, Role, Roles, Scope};
+use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, Role, Roles, Scope, excess};
 
 use super::{Decided, Model, Seed, invalid};
 
@@ -33,7 +33,7 @@ impl Model {
     }
 
     /// Adds a credential, or changes the roles of a tenant's credential that has the same holder.
-    /// Its restrictions change only if it is enabled and `replace` is set.
+    /// Its restrictions change only if that narrows it, or if it is enabled and `replace` is set.
     pub(super) fn apply_credential(&mut self, new: &NewCredential, replace: bool) -> Decided {
         let Some(present) = self.credentials.get(&new.access_key_id).cloned() else {
             return self.put_credential(new);
@@ -48,14 +48,13 @@ impl Model {
         if present.grant.restrictions() == new.grant.restrictions() {
             return self.set_roles(&new.access_key_id, new.grant.roles());
         }
-        // New restrictions count as a new credential of the same creator, with a new `created_ms`.
-        // Replacing a disabled one in this way would enable it again.
-        if present.disabled || !replace {
+        let narrows = self.log_format >= UNFORCED_NARROWING && excess(&new.grant, &present.grant).is_none();
+        if !narrows && (present.disabled || !replace) {
             return Err(Reject::CredentialExists);
         }
-        self.credentials.remove(&new.access_key_id);
-        self.creator = present.creator;
-        self.put_credential(new)
+        // New restrictions give the credential a new `created_ms`.
+        let grant = new.grant.clone();
+        Ok(self.store_credential(CredentialRecord { grant, created_ms: self.now_ms, ..present }))
     }
 
     pub(super) fn enabled_operators(&self) -> Vec<AccessKeyId> {
