@@ -25,8 +25,8 @@ pub(crate) use format::{Format, formats, object_formats, output_file, secret_for
 pub(crate) use ignored::{IgnoredInChanges, IgnoredInDeletions, IgnoredInReads};
 pub(crate) use moment::Moment;
 pub(crate) use options::{
-    ChangeOptions, ChangeOutput, DataOutput, DeleteOptions, DryRun, InvalidDryRun, ManifestFiles, SelectArgs,
-    ServerDryRun,
+    ChangeOptions, ChangeOutput, DataOutput, DeleteOptions, DryRun, InvalidDryRun, ManifestFiles, Prune,
+    SelectArgs, ServerDryRun,
 };
 
 /// Options that every command takes.

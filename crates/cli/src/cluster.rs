@@ -43,7 +43,7 @@ use clap::{ArgAction, Args, Subcommand};
 use pi_client::Client;
 use pi_client::admin::{Member, SetQuotaRequest};
 use pi_client::settings::Side;
-use pi_types::TenantId;
+use pi_types::{RegionName, TenantId};
 
 use self::file::ClusterFile;
 use self::file::form::Forming;
@@ -53,7 +53,8 @@ use self::machines::restart::RestartArgs;
 use self::options::{DeployArgs, RestoreArgs};
 use crate::args::{self, DataOutput, output_file};
 use crate::context::Context;
-use crate::credentials::tenants::NewTenant;
+use crate::credentials::fetch;
+use crate::credentials::tenants::{self, NewTenant};
 use crate::failure::Result;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session};
@@ -330,11 +331,14 @@ pub(crate) struct SetQuotaArgs {
     #[arg(value_name = "TENANT")]
     pub tenant: TenantId,
     /// Maximum number of secrets in each region, across all namespaces
-    #[arg(long, value_name = "N", required_unless_present = "pods")]
+    #[arg(long, value_name = "N", required_unless_present_any = ["pods", "reset"])]
     pub secrets: Option<u32>,
     /// Maximum number of pods in each region
     #[arg(long, value_name = "N")]
     pub pods: Option<u32>,
+    /// Return to the default quotas. A tenant that has nothing else is then no longer listed
+    #[arg(long, conflicts_with_all = ["secrets", "pods"])]
+    pub reset: bool,
 }
 
 /// Runs `pi cluster …`. The arms ignore their [`DryRunFlag`], because `cx` has its value.
@@ -366,7 +370,7 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         ClusterCommand::RotateKey { no_wait } => keys::rotate(no_wait, &open_session(cx).await?).await,
         ClusterCommand::History(args) => history::run(&args, &open_session(cx).await?).await,
         ClusterCommand::Logins(args) => logins::run(&args, cx).await,
-        ClusterCommand::SetQuota(args) => set_quota(&args, &open_session(cx).await?).await,
+        ClusterCommand::SetQuota(args) => set_quota(&args, &mut open_session(cx).await?).await,
 
         // These commands work on exactly one region.
         ClusterCommand::Backup { output } => {
@@ -439,26 +443,50 @@ async fn change_region(cx: &Context, change: impl AsyncFnOnce(Region<'_>) -> Res
 }
 
 /// Sets a tenant's quotas in each region, and prints how much of them it uses.
-async fn set_quota(args: &SetQuotaArgs, session: &Session) -> Result {
+async fn set_quota(args: &SetQuotaArgs, session: &mut Session) -> Result {
     let work = async |region: Region<'_>| {
-        let tenant = args.tenant.to_string();
-        let secrets_max = args.secrets;
-        let pods_max = args.pods;
-        let request = SetQuotaRequest { region: region.to_string(), tenant, secrets_max, pods_max };
-        let quota = region.change(Completion::Typed, Client::set_quota, request).await?;
+        let quota = if args.reset {
+            tenants::reset_quotas(region, &args.tenant, Completion::Typed).await?
+        } else {
+            let request = SetQuotaRequest {
+                region: region.to_string(),
+                tenant: args.tenant.to_string(),
+                secrets_max: args.secrets,
+                pods_max: args.pods,
+            };
+            region.change(Completion::Typed, Client::set_quota, request).await?
+        };
 
         let pods = format!("pod: {}/{}", quota.pods_used, quota.pods_max);
         let secrets = format!("secret: {}/{}", quota.secrets_used, quota.secrets_max);
         Ok(Done::line(format!("tenant/{} {pods}, {secrets}", args.tenant)))
     };
     let tally = session.change_once(None, work).await;
+    if tally.done == 0 {
+        return tally.outcome();
+    }
 
-    if tally.done > 0
+    if !args.reset
         && let Some(tenant) = NewTenant::find(session, &args.tenant).await
     {
         tenant.report(&session.cx);
     }
+    if !session.cx.has_chosen_regions() {
+        note_other_regions(session).await;
+    }
     tally.outcome()
+}
+
+/// Names the regions whose quotas stay as they are. The commands for credentials would cover them.
+async fn note_other_regions(session: &mut Session) {
+    let others = fetch::other_regions(session, |_, _| {}).await;
+    if !others.is_empty() {
+        session.cx.note(&format!(
+            "note: this command changed only {}, from the context. To set the quota in {} too, add --all-regions",
+            session.targets.join(", "),
+            Vec::from_iter(others.iter().map(RegionName::as_str)).join(", ")
+        ));
+    }
 }
 
 /// Parses `--node` of `pi cluster form`.

@@ -20,7 +20,7 @@ use self::config::ConfigCommand;
 use self::machine::MachineCommand;
 use self::region::RegionCommand;
 use self::sync::SyncArgs;
-use crate::args::{DataOutput, DeleteOptions, ManifestFiles, SelectArgs, help};
+use crate::args::{DataOutput, DeleteOptions, ManifestFiles, Prune, SelectArgs, help};
 use crate::cluster::ClusterCommand;
 use crate::context::Context;
 use crate::credentials::{ApiCredentialCommand, AuthCommand};
@@ -67,6 +67,8 @@ pub(crate) enum Command {
     Diff {
         #[command(flatten)]
         files: ManifestFiles,
+        #[command(flatten)]
+        prune: Prune,
     },
     /// Show secrets, pods, events, namespaces and other objects
     ///
@@ -216,13 +218,13 @@ pub(crate) async fn run(command: Command, root: fn() -> clap::Command, cx: &Cont
         Command::Create(args) => create::run_kubectl(args, cx).await,
         Command::Apply(args) => {
             let verb = if args.force { Verb::ForceApply } else { Verb::Apply };
-            apply::run(verb, &args.files.paths, args.change, &args.verify, cx).await
+            apply::run(verb, &args.files.paths, args.prune, args.change, &args.verify, cx).await
         }
         Command::Replace(args) => {
             let verb = if args.force { Verb::ForceReplace } else { Verb::Replace };
-            apply::run(verb, &args.files.paths, args.change, &args.verify, cx).await
+            apply::run(verb, &args.files.paths, Prune::default(), args.change, &args.verify, cx).await
         }
-        Command::Diff { files } => access::diff(&files.paths, cx).await,
+        Command::Diff { files, prune } => access::diff(&files.paths, prune, cx).await,
         Command::Get { resources, read } => get(&resources, read, cx).await,
         Command::Describe { resources, select } => {
             read::describe(input::one_kind(&resources)?, &select, cx).await

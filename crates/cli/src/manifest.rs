@@ -22,6 +22,7 @@ use serde_json::Value;
 use self::access::Declaration;
 use self::field::Field;
 use self::namespace::NamespaceDocument;
+use crate::args::Prune;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::{self, Kind, Object};
@@ -180,8 +181,12 @@ fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, Str
 }
 
 /// Reads and checks every object of the files, and prints their warnings.
-pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Bundle> {
+pub(crate) fn read(paths: &[PathBuf], prune: Prune, cx: &Context) -> Result<Bundle> {
     let sources = source::collect(paths, cx)?;
+    if prune.is_set {
+        source::check_complete(paths, &sources)?;
+    }
+
     let mut yaml_warnings = Vec::new();
     let documents = bundle(&sources, &read_object, &mut yaml_warnings);
 

@@ -55,6 +55,11 @@ impl Kind {
     }
 }
 
+/// Whether a command's objects are in several namespaces, so that its output must name them.
+pub(crate) fn spans_namespaces<T: PartialEq>(mut namespaces: impl Iterator<Item = T>) -> bool {
+    namespaces.next().is_some_and(|first| namespaces.any(|other| other != first))
+}
+
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if *self == Kind::Secret { "secret" } else { "pod" })

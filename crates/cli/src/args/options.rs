@@ -16,6 +16,15 @@ pub(crate) struct ManifestFiles {
     pub paths: Vec<PathBuf>,
 }
 
+/// `--prune` of `pi apply` and `pi diff`.
+#[derive(Debug, Default, Clone, Copy, Args)]
+pub(crate) struct Prune {
+    /// Treat the input as complete: a credential from a manifest that it lacks is to be disabled.
+    /// Covers only the tenants that have a credential in the input
+    #[arg(id = "prune", long = "prune")]
+    pub is_set: bool,
+}
+
 /// `-o` of a command that shows a report.
 #[derive(Debug, Args)]
 pub(crate) struct DataOutput {

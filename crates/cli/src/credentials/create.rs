@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, select_ok};
 use pi_auth::{Grant, NodeName, Roles, oidc};
 use pi_client::admin::{self, create_credential_request::Grant as WireGrant};
 use pi_client::settings::{Authority, Regions, Side};
@@ -33,13 +33,13 @@ pub(crate) struct ApiCredentialCreateArgs {
     /// Name of the user or program that will use the credential, such as "alice" or "ci"
     #[arg(value_name = "NAME", required_unless_present = "resume")]
     pub name: Option<PrincipalName>,
-    /// Create a credential for a user of this tenant
+    /// Create a credential for a user of this tenant. Default with --role: your own tenant
     #[arg(long, value_name = "TENANT", group = "grant", requires = "role")]
     pub tenant: Option<TenantId>,
     /// Roles, separated by commas: "read" (list, describe), "write" (create, update, delete),
     /// "access" (reveal passwords), "pull" (get pull credentials), "admin" (these four, and list
     /// credentials, readers and audit records), "manage" (manage the tenant's API credentials)
-    #[arg(long, value_name = "ROLES", requires = "tenant")]
+    #[arg(long, value_name = "ROLES", conflicts_with_all = ["kubelet", "operator", "resume"])]
     pub role: Option<Roles>,
     #[command(flatten)]
     pub restrictions: RestrictionArgs,
@@ -69,7 +69,7 @@ pub(crate) struct ApiCredentialCreateArgs {
 pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result {
     let mut new = match (&args.resume, &args.name) {
         (Some(file), _) => config::load_key_file(file, cx)?,
-        (None, Some(name)) => KeyFile::generate(name.clone(), grant(args, cx)?)?,
+        (None, Some(name)) => KeyFile::generate(name.clone(), grant(args, cx).await?)?,
         (None, None) => return Err(Failure::usage("a NAME is required for the credential")),
     };
 
@@ -213,15 +213,20 @@ fn note_audience(new: &KeyFile, session: &Session) {
     }
 }
 
-fn grant(args: &ApiCredentialCreateArgs, cx: &Context) -> Result<Grant> {
+async fn grant(args: &ApiCredentialCreateArgs, cx: &Context) -> Result<Grant> {
     let raw = restriction_args::read(&args.restrictions, cx.now_ms())?;
-    if args.tenant.is_none() && raw != Default::default() {
-        return Err(Failure::usage("--namespaces, --expires and --issuer require --tenant"));
+    if args.role.is_none() && raw != Default::default() {
+        return Err(Failure::usage("--namespaces, --expires and --issuer require --role"));
     }
 
-    match (&args.tenant, args.role, &args.kubelet, args.operator) {
-        (Some(tenant), Some(roles), None, false) => Grant::for_tenant(tenant.clone(), roles, raw)
-            .map_err(|invalid| Failure::usage(invalid.to_string())),
+    let tenant = match &args.tenant {
+        None if args.role.is_some() && !args.offline => own_tenant(cx).await?,
+        named => named.clone(),
+    };
+    match (tenant, args.role, &args.kubelet, args.operator) {
+        (Some(tenant), Some(roles), None, false) => {
+            Grant::for_tenant(tenant, roles, raw).map_err(|invalid| Failure::usage(invalid.to_string()))
+        }
         (None, _, Some(name), false) => match input::explicit_region(cx) {
             Some(region) => Ok(Grant::Kubelet { node_name: name.clone(), region: input::region(region)? }),
             None => {
@@ -236,6 +241,13 @@ fn grant(args: &ApiCredentialCreateArgs, cx: &Context) -> Result<Grant> {
              for an operator: --operator",
         )),
     }
+}
+
+/// The caller's tenant, by the first region that accepts the caller. `None` for an operator.
+async fn own_tenant(cx: &Context) -> Result<Option<TenantId>> {
+    let session = open(cx.global.region.clone(), cx).await?;
+    let (caller, _) = select_ok(session.regions().map(|region| Box::pin(region.describe(true)))).await?;
+    Ok(caller.tenant.parse().ok())
 }
 
 /// Opens a session in the credential's regions. Checks the user of `--set-credentials` before

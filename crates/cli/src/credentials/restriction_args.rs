@@ -12,14 +12,14 @@ use crate::failure::{Failure, Result};
 #[derive(Debug, Default, Args)]
 pub(crate) struct RestrictionArgs {
     /// Restrict the credential to these namespaces, separated by commas
-    #[arg(long, value_name = "NAMESPACES", value_delimiter = ',', requires = "tenant")]
+    #[arg(long, value_name = "NAMESPACES", value_delimiter = ',', requires = "role")]
     pub namespaces: Vec<Namespace>,
     /// Expire the credential after a duration (12h, 90d, 2w) or at a time (2027-03-01,
     /// 2027-03-01T12:00:00Z). Default: never
-    #[arg(long, value_name = "TIME", requires = "tenant")]
+    #[arg(long, value_name = "TIME", requires = "role")]
     pub expires: Option<String>,
     /// Authenticate with OIDC tokens from this issuer instead of a secret key
-    #[arg(long, value_name = "ISSUER", requires = "tenant")]
+    #[arg(long, value_name = "ISSUER", requires = "role")]
     pub issuer: Option<IssuerName>,
     /// Require this claim in OIDC tokens; can be repeated. One claim must identify the owner.
     /// GitHub: "repository_id" or "repository_owner_id". GitLab: "project_id" or "namespace_id".

@@ -13,11 +13,11 @@ use crate::context::Context;
 use crate::session::{Region, Session};
 
 /// The bytes that every region gets for a credential.
-pub(super) type Signed = BTreeMap<AccessKeyId, Vec<u8>>;
+pub(crate) type Signed = BTreeMap<AccessKeyId, Vec<u8>>;
 
 /// Signs the revocations of `credentials`, if the caller has a secret key. A dry run signs none,
 /// because a region would accept them from the gateway.
-pub(super) async fn sign(
+pub(crate) async fn sign(
     credentials: &[Resolved],
     force: bool,
     answers: &Answers,
@@ -49,7 +49,7 @@ async fn region_with_known_clock<'a>(answers: &'a Answers, session: &'a Session)
 
 /// Says whether a region that is down will get the revocations of `credentials`, of which the other
 /// regions have `recorded` some.
-pub(super) fn report_outage(credentials: &[Resolved], recorded: &BTreeSet<AccessKeyId>, cx: &Context) {
+pub(crate) fn report_outage(credentials: &[Resolved], recorded: &BTreeSet<AccessKeyId>, cx: &Context) {
     let (travelling, others): (Vec<_>, Vec<_>) =
         credentials.iter().partition(|it| recorded.contains(&it.key));
     let list = |credentials: &[&Resolved]| Vec::from_iter(credentials.iter().map(|it| &*it.label)).join(", ");
@@ -69,7 +69,7 @@ pub(super) fn report_outage(credentials: &[Resolved], recorded: &BTreeSet<Access
         "The other regions keep a revocation for it only if you have a secret key, they have the credential, and \
          their upgrade is finalized. Repeat the command when the region is back"
     } else {
-        "For that, repeat the command without -r"
+        "For that, run `pi credential disable CREDENTIAL` without -r"
     };
     cx.warn(&format!("a region that is down will not disable {} when it returns. {remedy}", list(&others)));
 }

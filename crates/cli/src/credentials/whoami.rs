@@ -2,13 +2,15 @@
 
 use pi_client::Client;
 use pi_client::admin::{Credential, GetCallerRequest, GetCallerResponse};
+use pi_client::settings::Side;
 use pi_types::RegionName;
 use pi_types::terminal::escaped;
 use serde_json::{Value, json};
 
 use super::list::{grant, roles};
-use super::restrictions;
+use super::{keep_own_regions, restrictions};
 use crate::args::Format;
+use crate::config;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{or_none, timestamp};
@@ -20,7 +22,15 @@ type CallerInfo = (Credential, GetCallerResponse);
 
 /// Prints the caller's identity, roles, scope and expiry.
 pub(crate) async fn run(format: Option<Format>, cx: &Context) -> Result {
-    let session = Session::open(cx).await?;
+    // A credential that can change something in several regions has no default region.
+    let session = if config::settings(Side::Tenant, cx)?.regions().is_ok() {
+        Session::open(cx).await?
+    } else {
+        let mut session = Session::open(&cx.in_regions(Vec::new())).await?;
+        keep_own_regions(&mut session, cx).await;
+        session
+    };
+
     let ask = async |region: Region<'_>| -> Result<CallerInfo> {
         let request = GetCallerRequest { region: region.to_string() };
         let mut answer = region.read(Client::get_caller, request).await?;

@@ -88,7 +88,7 @@ fn an_empty_value_that_chooses_nothing_passes() {
 
     home.run("apply -f s1.yaml --context= --dry-run=client").succeeded();
     home.run("config set-context c --namespace=").succeeded();
-    home.run("secret delete --all -A").prints(DELETED);
+    home.run("secret delete --all -A").prints("secret \"db\" deleted in namespace default\n");
 }
 
 #[test]

@@ -13,9 +13,9 @@ use pi_auth::Grant;
 use pi_client::admin::Credential;
 use pi_cluster_file::layout::ROLLOUT;
 use pi_types::RegionName;
+use pi_types::credential::excess;
 
 use super::super::names::Answers;
-use super::super::resume::excess;
 use super::super::{CONFIGURED_OPERATOR, grant_in, label, list};
 
 /// How the command line has selected the credentials.

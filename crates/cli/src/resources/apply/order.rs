@@ -37,6 +37,8 @@ pub(super) struct Shipment<'a> {
     pub output: Option<Format>,
     /// Whether errors name their document.
     pub has_several_documents: bool,
+    /// Whether results name their namespace.
+    pub has_several_namespaces: bool,
 }
 
 /// The manifest of a pod.
@@ -170,6 +172,7 @@ impl Shipment<'_> {
             .advise("Remove one of them"))
         } else {
             work.await
+                .map(|done| done.in_namespace(self.has_several_namespaces.then_some(id.namespace.as_str())))
         };
 
         let located = |failure: Failure| failure.at(header.place.clone());

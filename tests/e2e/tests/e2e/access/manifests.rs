@@ -1,5 +1,7 @@
 //! Credentials and quotas as manifests, with two regions and the tokens of a local issuer.
 
+mod prune;
+
 use pi_client::admin::GetCallerRequest;
 use pi_client::secrets::WatchRequest;
 use pi_client::{CallOptions, Client};
@@ -131,8 +133,9 @@ async fn a_manifest_is_compared_applied_exported_and_deleted() {
     assert_eq!(site.with("diff --all-regions", &exported, Exit::Success).await, "");
     assert_has(
         &site.with("delete --all-regions", ACCESS, Exit::Success).await,
-        &["zeta:ci deleted", "quota/zeta kept"],
+        &["zeta:ci deleted", "quota/zeta deleted"],
     );
+    site.run("get tenants zeta --all-regions", Exit::Error).await;
     assert_ne!(site.log_in(US, AUDIENCE, "1").await, "ci");
     site.with(&format!("apply -r {EU},{US}"), &exported, Exit::Success).await;
     assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
@@ -176,6 +179,19 @@ async fn new_claims_need_force_and_end_the_watches_of_the_old_ones() {
         &["\n   - read\n-  - pull\n+  - access\n"],
     );
     assert_has(&site.with("apply", &more_roles, Exit::Success).await, &["zeta:ci configured"]);
+
+    // Only a change that takes rights away, and gives none, needs no --force.
+    let in_namespaces =
+        |list: &str| more_roles.replace("  issuer:", &format!("  namespaces: [{list}]\n  issuer:"));
+    for narrower in ["default, dev, prod", "default, dev"].map(in_namespaces) {
+        assert!(!site.with("diff", &narrower, Exit::Differs).await.contains("--force"));
+        assert_has(&site.with("apply", &narrower, Exit::Success).await, &["zeta:ci configured"]);
+    }
+    assert_has(
+        &site.with("apply", &in_namespaces("default, prod"), Exit::Partial).await,
+        &["more namespaces"],
+    );
+    assert_has(&site.run("get credential ci", Exit::Success).await, &[" default,dev "]);
 
     let moved = ACCESS.replace("'1'", "'2'");
     assert_has(&site.with("diff", &moved, Exit::Differs).await, &["needs --force"]);
@@ -352,6 +368,11 @@ async fn a_manager_applies_manifests_but_cannot_plant_a_key_under_a_declared_nam
     site.run(&create("boss", "--role admin,manage"), Exit::Success).await;
     site.run(&create("viewer", "--role admin"), Exit::Success).await;
     let (manager, viewer) = (Pi::with_config(path("boss")), Pi::with_config(path("viewer")));
+
+    let job = format!("credential create job --role pull --namespaces dev -r {US} --output {}", path("job"));
+    site.run(&job, Exit::Usage).await;
+    manager.line(&job, Exit::Success).await;
+    assert_has(&Pi::with_config(path("job")).line("auth whoami", Exit::Success).await, &["tenant/zeta"]);
 
     let own = site.file("own.yaml", &ACCESS.replace("name: ci", "name: web"));
     viewer.line(&format!("diff -f {own}"), Exit::Differs).await;
