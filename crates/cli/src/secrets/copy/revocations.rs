@@ -24,8 +24,8 @@ pub(super) async fn check(region: Region<'_>) -> Result {
         ),
         RevocationState::Unspecified => (
             "has not received the other regions' revocations, so a revoked key could read the copied passwords",
-            "An upgraded gateway that serves both regions delivers them. Without one, disable each key that \
-             differs in `pi credential list`, and then add --force"
+            "An upgraded gateway that serves both regions delivers them. Without one, disable each key there that \
+             the source has disabled or deleted (`pi credential list`), and then add --force"
                 .to_owned(),
         ),
     };
