@@ -54,8 +54,13 @@ pub(super) fn find(prune: Prune, declarations: &[Declaration], survey: &Survey, 
         Declared::Quota(_) => None,
     }));
     let tenants = BTreeSet::from_iter(wanted.iter().map(|name| name.tenant()));
-    if tenants.is_empty() {
-        cx.warn("--prune disables nothing, because it covers only the tenants that have a credential in the input");
+    let spared = declarations.iter().map(|it| it.declared.tenant()).filter(|it| !tenants.contains(it));
+    let spared = Vec::from_iter(spared.map(TenantId::as_str)).join(", ");
+    if !spared.is_empty() {
+        cx.warn(&format!(
+            "--prune disables nothing of {spared}, because it covers only the tenants that have a credential \
+             in the input"
+        ));
     }
 
     let mut absent = BTreeMap::<DeclaredName, BTreeMap<_, _>>::new();
@@ -136,6 +141,8 @@ pub(super) async fn disable(
         if is_outage {
             signed::report_outage(&credentials, &recorded, cx);
         }
+    } else if !prints {
+        disabled.keys().for_each(|name| cx.note(&format!("note: --prune would disable {name}")));
     }
     tally
 }

@@ -76,6 +76,10 @@ async fn a_prune_disables_only_what_its_tenants_manifests_lack_and_reaches_a_reg
     );
 
     // A job that covers only its context's region keeps failing.
+    site.with(&format!("apply -r {EU}"), &manifests(&["zeta:stray"]), Exit::Success).await;
+    assert_has(&site.with("apply --prune", &all, Exit::Partial).await, &["zeta:stray still works"]);
+    site.run(&format!("credential delete zeta:stray --force -r {EU}"), Exit::Success).await;
+
     let undo = format!("credential enable zeta:older -r {US}");
     assert_has(&site.with("apply --prune", &fewer, Exit::Partial).await, &["zeta:older disabled", &undo]);
     assert_has(&site.with("apply --prune", &fewer, Exit::Partial).await, &["zeta:older still works"]);
