@@ -64,8 +64,10 @@ pub enum Failure {
     NoCredentialForImage {
         /// The requested image.
         image: ImageName,
-        /// The searched namespace.
-        namespace: Namespace,
+        /// The searched namespaces, at least one.
+        namespaces: Vec<Namespace>,
+        /// The request's namespaces that the credential does not cover.
+        skipped: Vec<Namespace>,
         /// The secrets that the request names.
         secrets: Vec<SecretName>,
     },

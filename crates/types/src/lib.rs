@@ -49,6 +49,7 @@ mod invalid;
 mod kubernetes;
 mod labels;
 mod name;
+mod namespace_list;
 mod payload;
 mod selector;
 
@@ -56,6 +57,7 @@ pub use id::{RequestId, SeedId, Uid};
 pub use invalid::Invalid;
 pub use labels::{Annotations, Labels};
 pub use name::{ClusterName, Namespace, PodName, PrincipalName, RegionName, SecretName, TenantId};
+pub use namespace_list::NamespaceList;
 pub use payload::Payload;
 pub use selector::Selector;
 

@@ -8,9 +8,9 @@ use pi_proto::nodes::v1 as nodes;
 use pi_proto::pods::v1 as pods;
 use pi_proto::regions::v1 as regions;
 use pi_proto::secrets::v1 as secrets;
-use pi_types::Namespace;
 use pi_types::authorize::Caller;
 use pi_types::docker_config::ImageName;
+use pi_types::{Namespace, NamespaceList};
 use serde::Deserialize;
 
 use crate::validate::{Target, validated};
@@ -20,6 +20,11 @@ use crate::{Failure, Result};
 pub(crate) trait Namespaced {
     /// `None` if it acts in no namespace, or lists or watches all that the caller may see.
     fn namespace(&self) -> Result<Option<Namespace>>;
+
+    /// The namespaces in which it can act instead. Its handler must skip those beyond the scope.
+    fn alternatives(&self) -> Result<Vec<Namespace>> {
+        Ok(Vec::new())
+    }
 
     /// What the request is about, for the audit record if admission refuses it.
     fn named(&self) -> Option<Named>;
@@ -36,8 +41,9 @@ pub(crate) fn check_scope(caller: &Caller, request: &impl Namespaced) -> Result<
     if caller.namespaces().is_none() {
         return Ok(());
     }
+    let is_covered = |namespace: &Namespace| caller.reaches(namespace);
     match request.namespace()? {
-        Some(namespace) if !caller.reaches(&namespace) => {
+        Some(namespace) if !is_covered(&namespace) && !request.alternatives()?.iter().any(is_covered) => {
             Err(Failure::OutOfScope { caller: Box::new(caller.clone()), namespace })
         }
         _ => Ok(()),
@@ -52,6 +58,11 @@ fn optional(text: &str) -> Result<Option<Namespace>> {
 /// Parses a request's `namespace` field, where an empty one means the default namespace.
 fn or_default(text: &str) -> Result<Option<Namespace>> {
     Ok(Some(optional(text)?.unwrap_or_default()))
+}
+
+/// Parses a `namespace` field that may have a list.
+fn list(text: &str) -> Result<NamespaceList> {
+    validated(|fields| Some(fields.optional(text).unwrap_or_default()))
 }
 
 /// Implements `Namespaced` for each request type after `=>`. The two closures are the bodies of
@@ -80,8 +91,19 @@ namespaced!(
     secrets::DeleteRequest, secrets::ListVersionsRequest, secrets::RollbackRequest,
     secrets::ListReadersRequest, secrets::ListAuditRowsRequest);
 
-namespaced!(|it| or_default(&it.namespace), |it| it.image.parse().ok().map(Named::Image) =>
-    secrets::AccessImageRequest);
+impl Namespaced for secrets::AccessImageRequest {
+    fn namespace(&self) -> Result<Option<Namespace>> {
+        Ok(Some(list(&self.namespace)?.first().clone()))
+    }
+
+    fn alternatives(&self) -> Result<Vec<Namespace>> {
+        Ok(list(&self.namespace)?.as_slice()[1..].to_vec())
+    }
+
+    fn named(&self) -> Option<Named> {
+        self.image.parse().ok().map(Named::Image)
+    }
+}
 
 namespaced!(|it| or_default(&it.namespace), |_| None => pods::GetRequest, pods::DeleteRequest);
 

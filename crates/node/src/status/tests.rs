@@ -353,7 +353,8 @@ fn other_failures() -> Vec<Row> {
         (
             Failure::NoCredentialForImage {
                 image: "127.0.0.1:5000/app".parse().unwrap(),
-                namespace: "prod".parse().unwrap(),
+                namespaces: vec!["prod".parse().unwrap()],
+                skipped: Vec::new(),
                 secrets: vec!["a".parse().unwrap(), "b".parse().unwrap()],
             },
             Code::NotFound,
@@ -367,7 +368,8 @@ fn other_failures() -> Vec<Row> {
         (
             Failure::NoCredentialForImage {
                 image: "alpine".parse().unwrap(),
-                namespace: Namespace::default(),
+                namespaces: vec![Namespace::default()],
+                skipped: Vec::new(),
                 secrets: Vec::new(),
             },
             Code::NotFound,

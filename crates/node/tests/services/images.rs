@@ -2,8 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use pi_proto::admin::v1::Role;
 use pi_proto::secrets::v1::watch_response::Kind;
-use pi_proto::secrets::v1::{AccessImageResponse, CreateRequest, Secret, StringMap, UpdateRequest};
+use pi_proto::secrets::v1::{
+    AccessImageRequest, AccessImageResponse, CreateRequest, Secret, StringMap, UpdateRequest,
+};
 use tonic::{Code, Status};
 
 use crate::harness::*;
@@ -40,6 +43,61 @@ async fn an_image_gets_the_credential_with_the_longest_path() {
 
     set_payload(&node, "team", payload_for(&format!("{HOST}/team"), "team", "new")).await;
     assert_eq!(access_image(&node, &format!("{HOST}/team/app"), &[]).await.unwrap().password, "new");
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_first_covered_namespace_with_a_working_login_is_read_and_audited() {
+    let node = Harness::start().await;
+    create(&node, "web", "own", HOST).await;
+    create(&node, "shared", "base", &format!("{HOST}/team")).await;
+    let expired = format!("e30.{}.c2ln", URL_SAFE_NO_PAD.encode(r#"{"exp":1}"#));
+    for (namespace, user, password) in
+        [("old", "bob", &*expired), ("older", "bob", &expired), ("oauth", "<token>", "t")]
+    {
+        let payload = payload_for(HOST, user, password);
+        let request = CreateRequest { namespace: namespace.into(), payload, ..create_request("token") };
+        node.create_with(request).await.unwrap();
+    }
+
+    let everywhere = stored(&node, &[Role::Puller], None).await;
+    let confined = stored(&node, &[Role::Puller], limited(&["shared", "empty"])).await;
+    let ask = async |caller: &Holder, list: &str, secrets: &[&str]| {
+        let image = image_request(&format!("{HOST}/team/app"), secrets);
+        let request = AccessImageRequest { namespace: list.into(), ..image };
+        node.secrets().access_image(caller.sign(request)).await.map(tonic::Response::into_inner)
+    };
+
+    let cases: [(_, _, &[&str], _, _); _] = [
+        (&everywhere, "web,shared", &[], "web", "its namespace is listed before namespace shared"),
+        (&everywhere, "empty,shared", &[], "shared", "it is the only matching login"),
+        (&everywhere, "old,shared", &[], "shared", "the login of namespace old has expired"),
+        (&everywhere, "old,older", &[], "old", "its namespace is listed before namespace older"),
+        (&everywhere, "oauth,shared", &[], "shared", "namespace oauth has an identity token"),
+        (&everywhere, "web,shared", &["base"], "shared", "it is the only matching login"),
+        (&confined, "web,shared", &[], "shared", "the credential cannot use namespace web"),
+        (&confined, "shared,web", &["own", "base"], "shared", "secret \"own\" does not exist"),
+    ];
+    for (count, (caller, list, secrets, namespace, reason)) in (1..).zip(cases) {
+        let found = ask(caller, list, secrets).await.unwrap();
+        assert_eq!(found.secret.unwrap().namespace, namespace, "{list}");
+        assert!(found.reason.contains(reason), "{list}: {}", found.reason);
+
+        // The trail has hashed names, so compare them with the record of a read of that namespace.
+        ask(&everywhere, namespace, &[]).await.unwrap();
+        let reads = Vec::from_iter(records(&node).into_iter().filter(|it| it["action"] == "access_image"));
+        assert_eq!(reads.len(), 2 * count, "{list}");
+        assert_eq!(reads[2 * count - 2]["resource"], reads[2 * count - 1]["resource"], "{list}");
+    }
+
+    let none =
+        assert_refused(ask(&confined, "web,empty", &[]).await, Code::NotFound, "NO_CREDENTIAL_FOR_IMAGE");
+    assert!(none.message.contains("the credential cannot use namespace web"), "{}", none.message);
+    assert_eq!(reason(ask(&confined, "web,old", &[]).await), "PERMISSION_DENIED");
+    assert_eq!(reason(ask(&confined, "web,shared", &["own"]).await), "SECRET_NOT_FOUND");
+    for caller in [&everywhere, &confined] {
+        assert_eq!(refusal(ask(caller, "shared,", &[]).await).violations[0].field, "namespace");
+    }
     node.stop().await.unwrap();
 }
 

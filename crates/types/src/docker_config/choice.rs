@@ -11,6 +11,8 @@
 //! 6. the older secret;
 //! 7. within one secret: the entry that spells the host as the image does, then the first one.
 //!
+//! Between the namespaces of a list, only the first two rules count, and then the list's order.
+//!
 //! This file ranks the entries of a payload. [`super::Catalog`] finds the secrets to decrypt.
 
 use std::cmp::Reverse;
@@ -58,6 +60,16 @@ impl Rank {
     /// incomplete, the catalog assumes `Closeness::MAX`, and the caller must read the payload.
     pub fn is_known_to_match(&self) -> bool {
         self.closeness != Closeness::MAX
+    }
+
+    /// Whether the client can use the login, and it has not expired.
+    pub const fn works(&self) -> bool {
+        self.is_usable && self.is_current
+    }
+
+    /// Whether this login is chosen over that of a namespace that comes earlier in a list.
+    pub fn beats_earlier_namespace(&self, earlier: &Self) -> bool {
+        (self.is_usable, self.is_current) > (earlier.is_usable, earlier.is_current)
     }
 
     /// Explains why this rank was chosen instead of a lower one, whose secret is called `other`.

@@ -35,6 +35,7 @@ fn values() -> BTreeMap<&'static str, i128> {
         TOKEN_LIFETIME_MAX_MS,
         IMAGE_NAME_BYTES_MAX,
         IMAGE_SECRETS_NAMED_MAX,
+        IMAGE_NAMESPACES_MAX,
         SELECTOR_BYTES_MAX,
         REQUEST_AGE_MS_MAX,
         REQUEST_AHEAD_MS_MAX,
