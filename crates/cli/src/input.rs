@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use pi_types::docker_config::drop_revealing;
-use pi_types::{Annotations, Invalid, Namespace, Payload, RegionName, SecretName, Selector};
+use pi_types::{Annotations, Invalid, Namespace, NamespaceList, Payload, RegionName, SecretName, Selector};
 
 use crate::args::SelectArgs;
 use crate::context::Context;
@@ -213,6 +213,12 @@ pub(crate) fn explicit_namespace(cx: &Context) -> Result<Option<&str>> {
     let given = cx.global.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     given.map(str::parse::<Namespace>).transpose().map_err(usage)?;
     Ok(given)
+}
+
+/// The namespaces of `-n`, for a command that configures the plugins.
+pub(crate) fn explicit_namespaces(cx: &Context) -> Result<Option<NamespaceList>> {
+    let given = cx.global.namespace.as_deref().filter(|list| !list.is_empty());
+    given.map(str::parse).transpose().map_err(usage)
 }
 
 /// The region of `-r`, if it names exactly one.

@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use pi_client::Error;
 use pi_client::secrets::Secret;
 use pi_client::settings::{Regions, Side, given};
 use pi_types::docker_config::{HUB, ImageName, Personal, are_all_personal, is_docker_hub, same_registry};
-use pi_types::{DEFAULT_SERVER, Namespace, RegionName, SecretName};
+use pi_types::{DEFAULT_SERVER, NamespaceList, RegionName, SecretName};
 use serde_json::{Map, Value, json};
 
 use crate::args::{Format, GlobalArgs, formats};
@@ -60,7 +61,7 @@ pub(crate) struct IntegrateArgs {
     /// kubelet, containerd (nerdctl) or kubernetes (service accounts)
     #[arg(value_name = "PROGRAM")]
     pub puller: Puller,
-    /// Registries to set up (default: all that have a secret in the namespace). With --check, the
+    /// Registries to set up (default: all that have a secret in the namespaces). With --check, the
     /// registries or images to test (default: all configured ones)
     #[arg(value_name = "REGISTRY")]
     pub registries: Vec<String>,
@@ -85,6 +86,10 @@ pub(crate) struct IntegrateArgs {
     /// `pi credential create --issuer ISSUER --namespace-from-token`
     #[arg(long, value_name = "FILE", conflicts_with = "check")]
     pub pods: Option<PathBuf>,
+    /// With --pods: add a second provider, which gives every pod the logins of one shared
+    /// namespace. Create FILE with `pi credential create --role pull --namespaces NAMESPACE`
+    #[arg(long, value_name = "FILE", requires = "pods")]
+    pub shared: Option<PathBuf>,
     /// With --pods: print the RBAC rule that lets kubelets request service account tokens
     #[arg(long, requires = "pods")]
     pub rbac: bool,
@@ -146,7 +151,7 @@ struct Inputs {
     /// The gateways of `--server` or `PI_SERVER`, if there are several. A single address may be the
     /// operator's tunnel, which a node cannot use.
     gateways: Option<String>,
-    namespace: Namespace,
+    namespaces: NamespaceList,
     /// The secrets of the first region. Empty if the command line names the registries.
     secrets: Vec<Secret>,
     /// Addresses from the command line or from the secrets, not normalized.
@@ -177,7 +182,7 @@ impl Inputs {
         let mut inputs = Inputs {
             regions,
             gateways: (has_chosen_servers && servers.len() > 1).then(|| servers.join(",")),
-            namespace: merged.pull_namespace(),
+            namespaces: merged.pull_namespaces(),
             secrets: Vec::new(),
             registries: args.registries.clone(),
         };
@@ -194,28 +199,27 @@ impl Inputs {
         if args.registries.is_empty() {
             // The helper names the user's login secret, and so gets its personal logins.
             let uses_helper = !matches!(args.puller, Puller::Kubelet | Puller::Kubernetes);
-            let mut named = Vec::new();
-            if uses_helper {
-                named = merged.pull_secrets()?;
-                named.extend(merged.login_secret()?);
-            }
-            inputs.read_secrets(&Session::open(cx).await?, &named).await?;
+            let (named, own) = if uses_helper {
+                (merged.pull_secrets()?, merged.login_secret()?)
+            } else {
+                (Vec::new(), None)
+            };
+            inputs.read_secrets(&Session::open(cx).await?, &named, own.as_ref()).await?;
         }
         Ok(inputs)
     }
 
     /// Takes the registries from the first region's secrets, and warns of those that a later region
-    /// could not serve. Personal logins count only in the `named` secrets.
-    async fn read_secrets(&mut self, session: &Session, named: &[SecretName]) -> Result {
+    /// could not serve. Personal logins count only in the `named` secrets, and in the `own` one.
+    async fn read_secrets(
+        &mut self,
+        session: &Session,
+        named: &[SecretName],
+        own: Option<&SecretName>,
+    ) -> Result {
         let first = &self.regions[0];
-        let namespace = &self.namespace;
-        let filter = Filter { namespace: namespace.to_string(), ..Filter::default() };
-        let list = async |region: Region<'_>| -> Result<Vec<Secret>> {
-            let listed = region.list(Kind::Secret, &filter).await?;
-            Ok(listed.iter().filter_map(Resource::as_secret).cloned().collect())
-        };
-
-        self.secrets = list(session.region(first)).await?;
+        let namespaces = &self.namespaces;
+        self.secrets = secrets_in(namespaces, session.region(first)).await?;
         for Secret { name, .. } in self.secrets.iter().filter(|secret| secret.registries.is_empty()) {
             session.cx.warn(&format!(
                 "skipped secret {name}, because its registry address is unknown. Possible fixes:\n  \
@@ -227,13 +231,15 @@ impl Inputs {
         }
 
         let served = |secret: &Secret| {
-            let is_named = named.iter().any(|name| name.as_str() == secret.name);
+            let own = own.filter(|_| secret.namespace == namespaces.first().as_str());
+            let is_named = named.iter().chain(own).any(|name| name.as_str() == secret.name);
             if is_named { secret.registries.clone() } else { shared_registries(secret) }
         };
         self.registries = self.secrets.iter().flat_map(served).collect();
         if self.registries.is_empty() {
+            let namespace = namespaces.first();
             return Err(Failure::local(format!(
-                "no registries found in the secrets of namespace {namespace} in region {first}"
+                "no registries found in the secrets of namespace {namespaces} in region {first}"
             ))
             .advise(format!(
                 "To create a secret: `pi secret create NAME -n {namespace} -r {first}`. To search all \
@@ -243,17 +249,17 @@ impl Inputs {
 
         // A later region is a fallback only for the registries that it has a secret for.
         for region in &self.regions[1..] {
-            let there: Vec<String> = list(session.region(region)).await?.iter().flat_map(served).collect();
-            for lacking in self
-                .registries
-                .iter()
-                .filter(|registry| !there.iter().any(|other| same_registry(registry, other)))
-            {
-                session.cx.warn_once(&format!(
-                    "fallback region {region} has no secret for registry {lacking}. Pulls from this registry \
-                     may fail if region {first} is down. To create the secret: `pi secret create NAME -n \
-                     {namespace} -r {region}`"
-                ));
+            let secrets = secrets_in(namespaces, session.region(region)).await?;
+            let there: Vec<String> = secrets.iter().flat_map(served).collect();
+            let is_lacking = |registry: &String| !there.iter().any(|other| same_registry(registry, other));
+            for secret @ Secret { namespace, .. } in &self.secrets {
+                for lacking in served(secret).into_iter().filter(is_lacking) {
+                    session.cx.warn_once(&format!(
+                        "fallback region {region} has no secret for registry {lacking}. Pulls from this \
+                         registry may fail if region {first} is down. To create the secret: `pi secret \
+                         create NAME -n {namespace} -r {region}`"
+                    ));
+                }
             }
         }
         Ok(())
@@ -271,6 +277,18 @@ impl Inputs {
             format!(
                 "the credential helper fails over between the regions of PI_REGION or of the current context. \
                  If neither lists them yet, set PI_REGION={list} or run `pi config set-context --current -r \
+                 {list}`"
+            )
+        })
+    }
+
+    /// The reminder that a helper takes its namespaces from its own configuration.
+    fn namespaces_note(&self) -> Option<String> {
+        let list = &self.namespaces;
+        list.has_several().then(|| {
+            format!(
+                "the credential helper searches the namespaces of PI_NAMESPACE or of the current context. If \
+                 neither lists them yet, set PI_NAMESPACE={list} or run `pi config set-context --current -n \
                  {list}`"
             )
         })
@@ -302,6 +320,26 @@ impl Inputs {
         }
         (hosts, patterns)
     }
+}
+
+/// The secrets of the namespaces. Like a pull, it skips those that the credential does not cover.
+async fn secrets_in(namespaces: &NamespaceList, region: Region<'_>) -> Result<Vec<Secret>> {
+    let mut secrets = Vec::new();
+    for namespace in namespaces.as_slice() {
+        let filter = Filter { namespace: namespace.to_string(), ..Filter::default() };
+        match region.list(Kind::Secret, &filter).await {
+            Err(failure)
+                if namespaces.has_several() && failure.service().is_some_and(Error::is_out_of_scope) =>
+            {
+                region.session.cx.warn_once(&format!(
+                    "the registries of namespace {namespace} are left out, because your credential cannot use \
+                     it. To name the registries yourself: `pi integrate PROGRAM REGISTRY`"
+                ));
+            }
+            listed => secrets.extend(listed?.iter().filter_map(Resource::as_secret).cloned()),
+        }
+    }
+    Ok(secrets)
 }
 
 /// The registries of a secret whose logins are not personal.
@@ -365,6 +403,7 @@ impl Entries {
         }
 
         notes.extend(inputs.regions_note());
+        notes.extend(inputs.namespaces_note());
         Entries { keys, notes }
     }
 }
@@ -415,11 +454,11 @@ fn podman() -> Configuration {
     }
 }
 
-/// The kubelet's configuration with Pi as its only provider, which gets these further fields.
-fn provider_config(inputs: &Inputs, fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+/// One of the kubelet's providers, which gets these further fields.
+fn provider(name: &str, inputs: &Inputs, fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
     let (hosts, patterns) = inputs.hosts();
     let mut provider = json!({
-        "name": PROVIDER,
+        "name": name,
         "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
         "matchImages": hosts.iter().chain(&patterns).collect::<Vec<_>>(),
         "defaultCacheDuration": "10s",
@@ -430,23 +469,26 @@ fn provider_config(inputs: &Inputs, fields: impl IntoIterator<Item = (&'static s
     if let (Some(list), Some(Value::Array(env))) = (&inputs.gateways, provider.get_mut("env")) {
         env.push(json!({"name": "PI_SERVER", "value": list}));
     }
+    provider
+}
 
+/// The kubelet's configuration.
+fn provider_config(providers: &[Value]) -> Value {
     json!({
         "apiVersion": "kubelet.config.k8s.io/v1",
         "kind": "CredentialProviderConfig",
-        "providers": [provider],
+        "providers": providers,
     })
 }
 
 fn kubelet(inputs: &Inputs) -> Result<Configuration> {
     let region = inputs.region_list();
-    let namespace = &inputs.namespace;
     let env = json!([
         {"name": "PI_CONFIG", "value": NODE_CONFIG},
         {"name": "PI_REGION", "value": region.as_str()},
-        {"name": "PI_NAMESPACE", "value": namespace.as_str()},
+        {"name": "PI_NAMESPACE", "value": inputs.namespaces.to_string()},
     ]);
-    let value = provider_config(inputs, [("env", env)]);
+    let value = provider_config(&[provider(PROVIDER, inputs, [("env", env)])]);
 
     let mut notes = vec![
         format!(
@@ -469,7 +511,8 @@ fn kubelet(inputs: &Inputs) -> Result<Configuration> {
 }
 
 fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
-    let Inputs { regions, namespace, secrets, .. } = inputs;
+    let Inputs { regions, namespaces, secrets, .. } = inputs;
+    let namespace = namespaces.first();
     let [region] = regions.as_slice() else {
         return Err(Failure::usage("a Kubernetes cluster can use the secrets of only one region")
             .advise("Specify one with -r REGION"));
@@ -484,7 +527,8 @@ fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
 
     let (personal, shared): (Vec<_>, Vec<_>) =
         secrets.iter().partition(|secret| are_all_personal(&secret.registries, &secret.annotations));
-    let names: Vec<Value> = shared.iter().map(|secret| json!({"name": secret.name})).collect();
+    let names = BTreeSet::from_iter(shared.iter().map(|secret| &secret.name));
+    let names = Vec::from_iter(names.iter().map(|name| json!({"name": name})));
     let value = json!({
         "apiVersion": "v1",
         "kind": "ServiceAccount",
@@ -492,6 +536,7 @@ fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
         "imagePullSecrets": names,
     });
 
+    let later: String = namespaces.as_slice()[1..].iter().map(|it| format!(",{it}:{namespace}")).collect();
     let mut notes = vec![
         "apply this manifest with `kubectl apply --server-side -f -`. Pods of the default service account \
          then use the listed secrets, unless they set their own imagePullSecrets"
@@ -499,7 +544,7 @@ fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
         format!(
             "the secrets in this manifest must also exist in Kubernetes.\n  \
              To copy them continuously and keep the service account up to date:\n    \
-             `pi sync --kubeconfig FILE --namespaces {namespace} --service-accounts default`\n  \
+             `pi sync --kubeconfig FILE --namespaces {namespace}{later} --service-accounts default`\n  \
              To copy a single secret:\n    \
              `pi secret get NAME --reveal -o kubernetes -n {namespace} -r {region} | kubectl apply \
              --server-side -f -`"
@@ -527,7 +572,7 @@ mod tests {
         Inputs {
             regions: vec!["eu".parse().unwrap(), "us".parse().unwrap()],
             gateways: None,
-            namespace: Namespace::default(),
+            namespaces: NamespaceList::default(),
             secrets: Vec::new(),
             registries: registries.map(str::to_owned).to_vec(),
         }
@@ -554,7 +599,7 @@ mod tests {
             let inputs = Inputs { registries: vec![format!("https://{alias}/v2/")], ..inputs() };
             assert_eq!(Entries::of(&inputs, Puller::Docker).keys, [DEFAULT_SERVER, alias]);
             assert_eq!(Entries::of(&inputs, Puller::Podman).keys, [HUB, alias]);
-            assert_eq!(provider_config(&inputs, [])["providers"][0]["matchImages"], json!([HUB, alias]));
+            assert_eq!(provider(PROVIDER, &inputs, [])["matchImages"], json!([HUB, alias]));
         }
     }
 

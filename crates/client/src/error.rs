@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use pi_net::Mismatch;
+use pi_proto::problem::Kind;
 use pi_proto::reason;
 use pi_proto::status::Details;
 use pi_types::RequestId;
@@ -123,6 +124,12 @@ impl Error {
     /// tokens has failed. Such an error shows nothing about the region.
     pub fn lacks_token(&self) -> bool {
         matches!(self, Self::Unavailable(unavailable) if unavailable.lacks_token)
+    }
+
+    /// Whether the call was refused because the credential does not cover its namespace.
+    pub fn is_out_of_scope(&self) -> bool {
+        let kind = self.details().and_then(|details| details.problem.as_ref()?.kind.as_ref());
+        matches!(kind, Some(Kind::OutOfScope(_)))
     }
 
     /// Whether a retry may succeed. After [`Error::Unknown`] it must use the same request id.

@@ -29,7 +29,7 @@ pub struct Options {
     pub insecure_plaintext: bool,
     /// User of the configuration.
     pub user: Option<String>,
-    /// Namespace to act in.
+    /// Namespace to act in. It may be followed by others for the plugins, separated by commas.
     pub namespace: Option<String>,
     /// Context of the configuration.
     pub context: Option<String>,

@@ -10,7 +10,7 @@ use pi_auth::AccessKeyId;
 use pi_auth::oidc::Unverified;
 use pi_runtime::platform::CA_BUNDLE;
 use pi_types::terminal::{in_backticks, shell_word};
-use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
+use pi_types::{Invalid, Namespace, NamespaceList, RegionName, RequestId, SecretName};
 
 use crate::config_file::ConfigFile;
 use crate::credential::Credential;
@@ -72,7 +72,7 @@ pub struct Settings {
     regions: Option<Regions>,
     /// The name of the chosen context, or empty.
     context: String,
-    namespace: Option<Namespace>,
+    namespaces: Option<NamespaceList>,
     /// The namespace for plugins if none is set, from a credential file.
     pull_namespace: Option<Namespace>,
     pull_secrets: Option<String>,
@@ -134,7 +134,7 @@ impl ConfigFile {
             proxy: var("PI_PROXY").map(Hidden::new).or(cluster.proxy_url),
             cluster_name: option_or_env(&options.cluster_name, "PI_CLUSTER_NAME").or(cluster.cluster_name),
             entry,
-            namespace: namespace.map(|text| parse("namespace", &text)).transpose()?,
+            namespaces: namespace.map(|text| parse("namespace", &text)).transpose()?,
             pull_namespace: self.pull_namespace.clone(),
             identity: Identity::choose(options, var, configured)?,
             regions: chosen_regions(options, var, &context, &user)?,
@@ -254,7 +254,7 @@ impl Settings {
                 "expected a service account token from the kubelet, but got another kind of token",
             )
         };
-        self.namespace = Some(claims.and_then(|claims| claims.namespace).ok_or_else(unusable)?);
+        self.namespaces = Some(claims.and_then(|claims| claims.namespace).ok_or_else(unusable)?.into());
         self.identity = Identity::Token(token);
         Ok(())
     }
@@ -313,20 +313,25 @@ impl Settings {
         Some(own.expose())
     }
 
-    /// The namespace, if one is set explicitly.
+    /// The namespace, if one is set explicitly. Of a list, it is the first.
     pub fn namespace_given(&self) -> Option<&Namespace> {
-        self.namespace.as_ref()
+        self.namespaces.as_ref().map(NamespaceList::first)
     }
 
     /// The namespace to act in.
     pub fn namespace(&self) -> Namespace {
-        self.namespace.clone().unwrap_or_default()
+        self.namespace_given().cloned().unwrap_or_default()
     }
 
-    /// The namespace that plugins search. If none is set, and a credential file excludes `default`,
-    /// it is the credential's first one.
+    /// The first of [`Self::pull_namespaces`], in which `docker login` stores.
     pub fn pull_namespace(&self) -> Namespace {
-        self.namespace.as_ref().or(self.pull_namespace.as_ref()).cloned().unwrap_or_default()
+        self.namespace_given().or(self.pull_namespace.as_ref()).cloned().unwrap_or_default()
+    }
+
+    /// The namespaces that plugins search. If none is set, and a credential file excludes
+    /// `default`, it is the credential's first one.
+    pub fn pull_namespaces(&self) -> NamespaceList {
+        self.namespaces.clone().unwrap_or_else(|| self.pull_namespace().into())
     }
 
     /// The secrets that plugins search for credentials. Empty means the whole namespace.

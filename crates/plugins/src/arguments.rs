@@ -14,7 +14,7 @@ pub(crate) const OPTIONS: &str =
     "  --config FILE      Configuration or credential file (PI_CONFIG). Default: ~/.pi/config
   --context NAME     Context from the configuration file (PI_CONTEXT)
   --region NAMES     Regions, separated by commas; later ones are fallbacks (PI_REGION)
-  --namespace NAME   Namespace to search (PI_NAMESPACE)
+  --namespace NAMES  Namespaces to search in order, separated by commas (PI_NAMESPACE)
   --secret NAMES     Secrets to search, separated by commas (PI_PULL_SECRETS). Default: all
 ";
 

@@ -39,12 +39,12 @@ async fn ask(region: &Region, image: &ImageName) -> Result<ImageLogin, Fault> {
 /// only in the first region, each region may have renewed its token at another time, and each may
 /// have its own account at the registry.
 fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&ImageLogin>) -> Option<String> {
-    let Region { name, namespace, .. } = region;
+    let name = &region.name;
     let compare = |found: &ImageLogin| {
-        let ImageLogin { secret, region, .. } = found;
+        let ImageLogin { secret, namespace, region, .. } = found;
         format!("To compare the regions: `pi secret compare {secret} -n {namespace} -r {region},{name}`")
     };
-    let is_own = |found: &ImageLogin| region.login_secret.iter().any(|own| own.as_str() == found.secret);
+    let is_own = |found: &ImageLogin| region.own_secret_of(found).is_some();
 
     match (answer, found) {
         (Err(Fault::UnknownRegion(why)), _) => Some(format!("the gateway has no region {name}: {why}")),

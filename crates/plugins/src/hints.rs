@@ -45,7 +45,8 @@ impl Hint {
         let base = var("XDG_RUNTIME_DIR").or_else(|| var("XDG_CACHE_HOME"));
         let base = base.or_else(|| Some(var("HOME")?.join(CACHE_IN_HOME)));
 
-        let searched = (settings.namespace(), settings.pull_secrets().ok(), settings.login_secret().ok());
+        let searched =
+            (settings.pull_namespaces(), settings.pull_secrets().ok(), settings.login_secret().ok());
         let mut hasher = DefaultHasher::new();
         format!("{:?} {:?} {searched:?} {subject}", settings.endpoints().ok(), settings.regions().ok())
             .hash(&mut hasher);

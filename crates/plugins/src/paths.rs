@@ -11,7 +11,7 @@ use crate::region::{ImageLogin, Region};
 pub(crate) async fn other_login(region: &Region, host: &ImageName, found: &ImageLogin) -> Option<String> {
     registry(&found.entry).filter(|address| address.contains('/'))?;
 
-    let is_own = region.login_secret.as_ref().is_some_and(|own| own.as_str() == found.secret);
+    let is_own = region.own_secret_of(found).is_some();
     let keys = match region.registries().await {
         Ok(keys) => keys,
         // The role `pull` cannot list. It learns only that another secret matches the host too.

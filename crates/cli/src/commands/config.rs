@@ -57,7 +57,8 @@ pub(crate) enum ConfigCommand {
     },
     /// Set the user, cluster, region or namespace of a context
     ///
-    /// Specify the new values with --user, --cluster, --region and --namespace.
+    /// Specify the new values with --user, --cluster, --region and --namespace. With a list such as
+    /// -n web,shared, the plugins search each namespace in turn, and `pi` uses the first.
     SetContext {
         /// Name of the context
         name: Option<String>,
@@ -465,7 +466,7 @@ fn set_context(config: &mut Config, name: &str, cluster: Option<String>, cx: &Co
         return Err(Failure::usage("a context cannot store --all-regions").advise("List the regions: -r A,B"));
     }
 
-    let namespace = input::explicit_namespace(cx)?.map(str::to_owned);
+    let namespace = input::explicit_namespaces(cx)?.map(|list| list.to_string());
     let region = regions(cx)?;
     let verb = if config.context(name).is_some() { "modified" } else { "created" };
     let context = config.context_entry(name);

@@ -1,17 +1,19 @@
 //! `pi integrate kubelet --pods`: the kubelet's configuration and the RBAC rule with which each pod
-//! logs in to Pi with its own service account token.
+//! logs in to Pi with its own service account token. With `--shared`, a second provider uses a
+//! node's key for the logins that every pod may have. The kubelet tries the logins of both.
 
 use std::path::Path;
 
 use pi_auth::oidc;
 use pi_client::settings::{Regions, Side};
+use pi_types::credential::{Role, Roles, Scope};
 use pi_types::terminal::shell_word;
-use pi_types::{ClusterName, RegionName};
-use serde_json::json;
+use pi_types::{ClusterName, Namespace, RegionName};
+use serde_json::{Value, json};
 
 use super::{
     Configuration, Inputs, IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, NODE_CONFIG, PROVIDER, Puller,
-    provider_config,
+    provider, provider_config,
 };
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -19,12 +21,23 @@ use crate::object::{Kind, Resource};
 use crate::session::{Filter, Session};
 use crate::{config, output};
 
+/// The name of the second provider. The kubelet runs the file that has a provider's name.
+pub(super) const SHARED_PROVIDER: &str = "pi-credential-provider-shared";
+/// The recommended path of the second provider's credential.
+const SHARED_CONFIG: &str = "/etc/pi/shared";
+
 /// What the pods' credential file determines.
 struct Pods {
     audience: String,
     access_key: String,
     /// The only region that accepts the audience, if it names one.
     region: Option<RegionName>,
+}
+
+/// The second provider's credential file, and its only namespace.
+struct Shared<'a> {
+    file: &'a Path,
+    namespace: Namespace,
 }
 
 /// The configuration for the credential in `file`, or with `--rbac` its RBAC rule.
@@ -37,6 +50,14 @@ pub(super) async fn configuration(file: &Path, args: &IntegrateArgs, cx: &Contex
         return pods.rbac();
     }
 
+    if cx.global.namespace.as_ref().is_some_and(|list| list.contains(',')) {
+        return Err(Failure::usage(
+            "with --pods, each pod uses its own namespace, so -n cannot list several",
+        )
+        .advise("To add a namespace for all pods, use --shared FILE"));
+    }
+    let shared = args.shared.as_deref().map(|file| Shared::read(file, cx)).transpose()?;
+
     let regions = pods.regions(cx)?;
     let cx = &cx.in_regions(regions.iter().map(ToString::to_string).collect());
     let registries = match args.registries.as_slice() {
@@ -45,7 +66,7 @@ pub(super) async fn configuration(file: &Path, args: &IntegrateArgs, cx: &Contex
     };
 
     let inputs = Inputs::of(&IntegrateArgs { registries, ..args.clone() }, cx).await?;
-    pods.provider(&inputs, &cx.global.region.join(","), file)
+    pods.provider(&inputs, &cx.global.region.join(","), file, shared.as_ref())
 }
 
 /// The registries of the secrets in all namespaces.
@@ -53,6 +74,52 @@ async fn all_registries(region: &RegionName, cx: &Context) -> Result<Vec<String>
     let listed = Session::open(cx).await?.region(region).list(Kind::Secret, &Filter::default()).await?;
     let secrets = listed.iter().filter_map(Resource::as_secret);
     Ok(secrets.flat_map(super::shared_registries).collect())
+}
+
+impl<'a> Shared<'a> {
+    /// Refuses a credential that allows more than pulls from one namespace, because every node gets
+    /// its key, and every pod its logins.
+    fn read(file: &'a Path, cx: &Context) -> Result<Self> {
+        let grant = config::load_key_file(file, cx)?.grant.clone();
+        let unfit = |why: &str| {
+            Failure::usage(format!("the credential in {} {why}", file.display())).advise(
+                "To create one for --shared: `pi credential create shared-pulls --tenant TENANT --role pull \
+                 --namespaces shared -r REGION --output FILE`",
+            )
+        };
+
+        if grant.binding().is_some() {
+            return Err(unfit("has no key, so a node cannot use it"));
+        }
+        if grant.roles() != Roles::NONE.with(Role::Puller) {
+            return Err(unfit("must have only the role \"pull\", because every node gets its key"));
+        }
+        match grant.restrictions().map(|restrictions| restrictions.scope()) {
+            Some(Scope::Only(namespaces)) if let [only] = namespaces.as_slice() => {
+                Ok(Self { file, namespace: only.clone() })
+            }
+            _ => Err(unfit("must be limited to one namespace, because every pod gets its logins")),
+        }
+    }
+
+    fn provider(&self, inputs: &Inputs, regions: &str) -> Value {
+        let env = json!([
+            {"name": "PI_CONFIG", "value": SHARED_CONFIG},
+            {"name": "PI_REGION", "value": regions},
+            {"name": "PI_NAMESPACE", "value": self.namespace.as_str()},
+        ]);
+        provider(SHARED_PROVIDER, inputs, [("env", env)])
+    }
+
+    fn note(&self) -> String {
+        format!(
+            "every pod also gets the logins of namespace {}. Before you start the kubelet:\n  \
+             1. Copy the credential file {} to {SHARED_CONFIG}, readable only by root.\n  \
+             2. Give the plugin its second name: `ln -sf {PROVIDER} {KUBELET_PLUGINS}/{SHARED_PROVIDER}`",
+            self.namespace,
+            shell_word(&self.file.to_string_lossy())
+        )
+    }
 }
 
 impl Pods {
@@ -104,7 +171,13 @@ impl Pods {
         }
     }
 
-    fn provider(&self, inputs: &Inputs, regions: &str, file: &Path) -> Result<Configuration> {
+    fn provider(
+        &self,
+        inputs: &Inputs,
+        regions: &str,
+        file: &Path,
+        shared: Option<&Shared<'_>>,
+    ) -> Result<Configuration> {
         let token = json!({
             "serviceAccountTokenAudience": self.audience,
             // The kubelet caches per token, so each pod asks Pi and appears in the audit trail.
@@ -115,7 +188,8 @@ impl Pods {
             {"name": "PI_CONFIG", "value": NODE_CONFIG},
             {"name": "PI_REGION", "value": regions},
         ]);
-        let value = provider_config(inputs, [("tokenAttributes", token), ("env", env)]);
+        let mut providers = vec![provider(PROVIDER, inputs, [("tokenAttributes", token), ("env", env)])];
+        providers.extend(shared.map(|shared| shared.provider(inputs, regions)));
 
         let file = file.to_string_lossy();
         let file = shell_word(&file);
@@ -137,9 +211,12 @@ impl Pods {
              without credentials. To prevent this in every version, enable the admission plugin AlwaysPullImages"
                 .to_owned(),
         ];
+        if let Some(shared) = shared {
+            notes.insert(1, shared.note());
+        }
         notes.extend(inputs.gateways_note());
 
-        Ok(Configuration { text: output::yaml(&value)?, notes })
+        Ok(Configuration { text: output::yaml(&provider_config(&providers))?, notes })
     }
 
     fn rbac(&self) -> Result<Configuration> {

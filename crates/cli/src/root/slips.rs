@@ -18,6 +18,9 @@ const DELETIONS: &str =
 /// The changes that cover all namespaces, although a user may expect `-n` to limit them.
 const IN_ALL_NAMESPACES: &str = "delete --all-namespaces, history off, set-quota, set-roles";
 
+/// The command lines that configure the plugins, and so take a list of namespaces.
+const FOR_PLUGINS: &str = "integrate, config set-context";
+
 /// `definition` builds the command tree that has parsed `args` into `matches`.
 pub(super) fn check(
     definition: fn() -> Command,
@@ -46,6 +49,22 @@ pub(super) fn check(
                 "--namespace (-n) cannot be used multiple times with different values ({first:?} and \
                  {other:?}). Run one command for each namespace\n"
             ),
+        ));
+    }
+
+    // A user would expect a deletion in each namespace, as with a list of regions.
+    if let Some(list) =
+        matches.get_many::<String>("namespace").into_iter().flatten().find(|it| it.contains(','))
+        && !unused::is_one_of(FOR_PLUGINS, matches)
+    {
+        let remedy = if unused::is_one_of("sync, credential create", matches) {
+            "Use --namespaces"
+        } else {
+            "Run one command for each namespace"
+        };
+        return Err(clap::Error::raw(
+            ErrorKind::InvalidValue,
+            format!("--namespace (-n) takes one namespace here, not the list {list:?}. {remedy}\n"),
         ));
     }
 

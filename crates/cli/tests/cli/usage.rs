@@ -68,6 +68,8 @@ fn usage_errors_exit_with_2_and_explain_the_problem() {
         (&["get", "secrets", "-r", "A_B"], "invalid region \"A_B\""),
         (&["get", "secrets", "-r", "a", "--all-regions"], "cannot be used with"),
         (&["get", "secrets", "-n", "A_B", "-r", "a"], "invalid namespace \"A_B\""),
+        (&["delete", "secret", "a", "-n", "web,shared", "-r", "a"], "takes one namespace here"),
+        (&["config", "set-context", "c", "-n", ",shared"], "a name before and after each comma"),
         (&["apply", "-f", "http://example.com/x.yaml"], "URLs are not supported"),
         (&["frobnicate"], "unrecognized subcommand"),
         (&["create", "tenant", "acme"], "a tenant exists as soon as a credential names it"),

@@ -135,7 +135,8 @@ pub struct Context {
     /// them. If unset, both commands are refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_secret: Option<String>,
-    /// The namespace that commands use. Default: `default`.
+    /// The namespace that commands use. Default: `default`. The plugins search all namespaces of a
+    /// comma-separated list, and commands use the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// Comma-separated secrets that the Docker and Kubernetes plugins search for credentials.

@@ -5,10 +5,12 @@ use std::path::PathBuf;
 
 use pi_client::Hidden;
 use pi_types::docker_config::matches_image_pattern;
+use pi_types::terminal::shell_word;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::super::PROVIDER;
+use super::super::pods::SHARED_PROVIDER;
 use super::login::Login;
 use super::plugin::{Environment, Explanation, Plugin, executable};
 use super::providers::{self, Provider};
@@ -26,6 +28,9 @@ struct Installed {
     plugin: Plugin,
     /// The result of checking the setup for pod tokens. `None` if the provider uses the node's key.
     pods: Option<Result<String, String>>,
+    /// The `matchImages` for which pods also ask another provider as themselves. For those, this
+    /// provider need not have a login.
+    served_by_pods: Vec<String>,
 }
 
 /// What a provider that did not fail answered.
@@ -58,7 +63,16 @@ pub(super) async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, cx: &Con
     let mut checks = Vec::new();
     let mut installed = Vec::new();
     for provider in all {
-        let path = program(&provider.name);
+        let path = program(&provider.name).map_err(|why| match provider.name.as_str() {
+            SHARED_PROVIDER => {
+                let link = args.bin_dir.join(SHARED_PROVIDER);
+                format!(
+                    "{why}. A link is enough: `ln -sf {PROVIDER} {}`",
+                    shell_word(&link.to_string_lossy())
+                )
+            }
+            _ => why,
+        });
         checks.push(Check::new("plugin", path.as_ref().map(|path| path.display())));
         if is_pi(&provider)
             && let Ok(path) = path
@@ -68,6 +82,12 @@ pub(super) async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, cx: &Con
     }
 
     checks.push(Check::passed("configuration", file));
+
+    let of_pods = installed.iter().filter(|one| one.pods.is_some());
+    let served_by_pods = Vec::from_iter(of_pods.flat_map(|one| one.provider.match_images.clone()));
+    for one in &mut installed {
+        one.served_by_pods.clone_from(&served_by_pods);
+    }
 
     for target in &targets {
         checks.push(check_named(&installed, target, cx).await);
@@ -88,17 +108,22 @@ fn is_pi(provider: &Provider) -> bool {
     provider.name.starts_with(PROVIDER)
 }
 
-/// Checks one target. The kubelet tries the logins of all matching providers, so one must work.
+/// Checks one target. The kubelet tries the logins of all matching providers, so one must work. A
+/// provider for pods is never tested, so it must not hide the result of one with a key.
 async fn check_named(installed: &[Installed], target: &PullSource, cx: &Context) -> Check {
-    let mut first_failure = None;
-    for one in installed.iter().filter(|one| one.matches(target)) {
-        let check = one.check(target, cx).await;
-        if check.ok {
-            return check;
-        }
-        first_failure.get_or_insert(check);
+    let mut matching = Vec::from_iter(installed.iter().filter(|one| one.matches(target)));
+    if matching.iter().any(|one| one.pods.is_none()) {
+        matching.retain(|one| !matches!(one.pods, Some(Ok(_))));
     }
-    first_failure.unwrap_or_else(|| {
+
+    let mut checks = Vec::new();
+    for one in matching {
+        checks.push(one.check(target, cx).await);
+    }
+    // The first row with a login that passes, or else the first failure.
+    let has_login = |check: &Check| check.ok && check.secret.is_some();
+    let best = checks.into_iter().min_by_key(|check| (!has_login(check), check.ok));
+    best.unwrap_or_else(|| {
         let why =
             format!("the kubelet does not use Pi for this registry. Add {} to matchImages", target.host);
         Check::failed(&target.text, why)
@@ -117,11 +142,17 @@ impl Installed {
             Some(audience) => pods::check(&plugin, audience).await,
             None => None,
         };
-        Self { provider, plugin, pods }
+        Self { provider, plugin, pods, served_by_pods: Vec::new() }
     }
 
     fn matches(&self, target: &PullSource) -> bool {
         self.provider.match_images.iter().any(|pattern| matches_image_pattern(pattern, &target.image()))
+    }
+
+    /// Whether it is no fault that this provider has no login for `target`.
+    fn is_left_to_pods(&self, target: &PullSource, why: &Explanation) -> bool {
+        let is_served = |pattern: &String| matches_image_pattern(pattern, &target.image());
+        why.failover_faults.is_empty() && self.served_by_pods.iter().any(is_served)
     }
 
     /// One row for each entry of `matchImages`.
@@ -166,6 +197,9 @@ impl Installed {
 
         let explanation = match self.ask(&sample).await {
             Ok(Response::Login(login)) => return Some(login.check(&sample, cx).await),
+            Ok(Response::NoLogin(why)) if self.is_left_to_pods(&sample, &why) => {
+                return Some(Check::untested(pattern, "to test a wildcard, name an image: --check IMAGE"));
+            }
             Ok(Response::NoLogin(explanation)) => explanation,
             Err(why) => return Some(Check::failed(pattern, why)),
         };
@@ -193,6 +227,9 @@ impl Installed {
 
         match self.ask(target).await {
             Ok(Response::Login(login)) => login.check(target, cx).await,
+            Ok(Response::NoLogin(why)) if self.is_left_to_pods(target, &why) => {
+                Check::untested(&target.text, format!("only a pod's own login can pull this: {}", why.reason))
+            }
             Ok(Response::NoLogin(why)) if !why.reason.is_empty() => {
                 Check::failed(&target.text, why.with_failover_faults(why.reason.clone()))
             }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use pi_client::Hidden;
 use pi_registry::{Checked, Connections, Refused, Wanted, advice, status};
 use pi_runtime::host::{is_loopback, without_port};
+use pi_types::DEFAULT_NAMESPACE;
 use pi_types::docker_config::{self, IDENTITY_TOKEN_USER, Keyring};
 use pi_types::terminal::shell_word;
 
@@ -36,9 +37,12 @@ enum Passed {
 impl Login {
     /// Describes the login, as in `user bob from secret regcred in eu-west1`.
     pub(super) fn describe(&self) -> String {
-        let Explanation { secret, region, .. } = &self.explanation;
-        let origin =
-            if secret.is_empty() { String::new() } else { format!(" from secret {secret} in {region}") };
+        let Explanation { secret, namespace, region, .. } = &self.explanation;
+        let origin = match namespace.as_str() {
+            _ if secret.is_empty() => String::new(),
+            DEFAULT_NAMESPACE => format!(" from secret {secret} in {region}"),
+            _ => format!(" from secret {secret} in {region}, namespace {namespace}"),
+        };
         match self.username.as_str() {
             IDENTITY_TOKEN_USER => format!("an identity token{origin}"),
             username => format!("user {username}{origin}"),

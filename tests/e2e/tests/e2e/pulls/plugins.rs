@@ -6,6 +6,7 @@ mod check;
 mod files;
 mod logins;
 mod moving;
+mod namespaces;
 mod outages;
 mod stand_ins;
 

@@ -18,6 +18,13 @@ pub async fn get_credentials(site: &Site, build: &Build) {
     let file = site.new_path();
     let machine = site.operator(build).create_credential("machine", &tenant, "pull", file.as_ref()).await;
     assert_both_answer(site, &machine).await;
+
+    // Rolling upgrade from 0.15.0: its plugins and its nodes both refuse a list of namespaces.
+    let get = ["get", "--namespace=web,default"];
+    let refused = machine.run_plugin(HELPER, &get, site.registry.address()).await.unwrap();
+    let cause =
+        if *build == Build::current() { "cannot search several namespaces" } else { "invalid namespace" };
+    assert!(refused.code == Exit::Error && refused.err.contains(cause), "{refused:#?}");
 }
 
 /// Expects the registry's login from both plugins, and none for another registry.
