@@ -8,7 +8,7 @@
 //! | [`writer`] | group commit and disk failures |
 //! | `forward` | forwarding to stdout, syslog or a socket |
 //! | [`verify()`] | detecting tampering |
-//! | [`search`] | finding the records of one secret, for its tenant |
+//! | [`search`] | finding the records of a tenant, or of one of its secrets |
 //!
 //! - **Invariant:** a node's records are numbered from 1 without gaps, across restarts, rotations
 //!   and failures. Each contains the hash of the previous one.

@@ -1,10 +1,12 @@
-//! Finds the records of one secret in a trail, and the times up to which some may be missing.
+//! Finds the records of a tenant or of one of its secrets in a trail, and the times up to which
+//! some may be missing.
 //!
 //! There is no index. The files are read in large chunks, a substring search finds the candidate
 //! lines, and only those are parsed. A search can stop after any chunk, and continue from its
 //! [`Position`], so the node keeps nothing between two pages.
 //!
-//! **Invariant:** only a record's parsed `resource` decides whether it matches.
+//! **Invariant:** only a record's parsed members decide whether it matches, and no record belongs
+//! to two tenants.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -45,14 +47,14 @@ pub struct Query<'a> {
     pub written: u64,
     /// How the node names secrets at present. Names in the clear are always found too.
     pub names: &'a Names,
-    /// The secret's tenant.
+    /// The tenant whose records are wanted.
     pub tenant: &'a str,
-    /// The secret's namespace.
-    pub namespace: &'a str,
-    /// The secret's name.
-    pub name: &'a str,
+    /// The namespace and the name of a secret. `None` finds all of the tenant's records.
+    pub secret: Option<(&'a str, &'a str)>,
     /// Earlier records are left out. In milliseconds since the Unix epoch.
     pub since_ms: i64,
+    /// Records from this time on are left out.
+    pub until_ms: i64,
 }
 
 /// Where a search continues. The default is its start. Any value is safe.
@@ -69,6 +71,8 @@ pub struct Position {
 /// Why records may be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Missing {
+    /// They are older than the first record that the node has ever written.
+    BeforeFirstStart,
     /// They are older than the trail's oldest record.
     BeforeTrail,
     /// The writer dropped them, or their lines were deleted or damaged.
@@ -107,8 +111,9 @@ pub struct Record<'a> {
     pub client: &'a str,
     /// See [`crate::Event::action`].
     pub action: &'a str,
+    /// See [`crate::Event::resource`].
     #[serde(default, borrow)]
-    resource: Resource<'a>,
+    pub resource: Resource<'a>,
     /// See [`crate::Event::outcome`].
     pub outcome: &'a str,
     /// See [`crate::Event::dry_run`].
@@ -126,13 +131,19 @@ pub struct Record<'a> {
 #[derive(Debug, Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-#[derive(Debug, Default, Deserialize)]
+/// The members of a record's `resource` that a search needs.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default)]
-struct Resource<'a> {
+pub struct Resource<'a> {
     tenant: &'a str,
-    secret: Option<&'a str>,
-    namespace: &'a str,
-    name: &'a str,
+    /// See [`crate::Resource::secret`].
+    pub secret: Option<&'a str>,
+    /// See [`crate::Resource::namespace`].
+    pub namespace: &'a str,
+    /// See [`crate::Resource::name`].
+    pub name: &'a str,
+    /// See [`crate::Resource::credential`].
+    pub credential: &'a str,
 }
 
 /// The members of a record's `detail` that a search needs.
@@ -156,6 +167,13 @@ impl<'a> Record<'a> {
     pub fn principal(&self) -> &str {
         self.principal.as_ref().map_or("", |text| &text.0)
     }
+
+    /// The tenant that may see the record. A tenant's request belongs to that tenant, even if it
+    /// names another one.
+    fn owner(&self) -> &str {
+        let caller = self.principal().strip_prefix("tenant:").and_then(|it| it.split_once('/'));
+        caller.map_or(self.resource.tenant, |(tenant, _)| tenant)
+    }
 }
 
 fn milliseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
@@ -169,7 +187,7 @@ pub fn lower_thread_priority() {
     _ = rustix::process::nice(NICENESS);
 }
 
-/// Searches from `from`, and passes each of the secret's records to `found`. Blocks until the trail
+/// Searches from `from`, and passes each matching record to `found`. Blocks until the trail
 /// ends, or until `should_stop` returns true after a chunk.
 pub fn page(
     query: Query<'_>,
@@ -247,11 +265,12 @@ struct Scan<'a> {
     page: Page,
 }
 
-/// The kinds of records that a search needs. No record is of two kinds.
+/// The kinds of records that a search needs. A record matches as at most one of them.
 #[derive(Clone, Copy)]
 enum Candidate {
     HashedName,
     ClearName,
+    OfTenant,
     AboutTrail,
 }
 
@@ -259,11 +278,13 @@ impl<'a> Scan<'a> {
     fn new(query: Query<'a>, sequence: u64) -> Self {
         let finder =
             |text: &str| Finder::new(&text.as_bytes()[..text.len().min(NEEDLE_BYTES_MAX)]).into_owned();
-        let hash = query.names.hashed(query.tenant, query.namespace, query.name);
-        let mut finders = vec![
-            (Candidate::AboutTrail, finder("\"audit_")),
-            (Candidate::ClearName, finder(&format!("\"name\":\"{}\"", query.name))),
-        ];
+        let hash =
+            query.secret.and_then(|(namespace, name)| query.names.hashed(query.tenant, namespace, name));
+        let wanted = match query.secret {
+            Some((_, name)) => (Candidate::ClearName, finder(&format!("\"name\":\"{name}\""))),
+            None => (Candidate::OfTenant, finder(query.tenant)),
+        };
+        let mut finders = vec![(Candidate::AboutTrail, finder("\"audit_")), wanted];
         finders.extend(hash.as_deref().map(|hash| (Candidate::HashedName, finder(hash))));
         Self { query, hash, fingerprint: query.names.fingerprint(), finders, sequence, page: Page::default() }
     }
@@ -294,19 +315,23 @@ impl<'a> Scan<'a> {
     }
 
     fn matches(&self, record: &Record<'_>, candidate: Candidate) -> bool {
-        let Resource { tenant, secret, namespace, name } = record.resource;
+        let Query { tenant, since_ms, until_ms, .. } = self.query;
+        let Resource { secret, namespace, name, .. } = record.resource;
         let is_named = match (candidate, secret) {
             (Candidate::HashedName, Some(_)) => secret == self.hash.as_deref(),
-            (Candidate::ClearName, None) => (namespace, name) == (self.query.namespace, self.query.name),
+            (Candidate::ClearName, None) => Some((namespace, name)) == self.query.secret,
+            (Candidate::OfTenant, _) => true,
             _ => false,
         };
-        is_named && tenant == self.query.tenant && record.time_ms >= self.query.since_ms
+        is_named && record.owner() == tenant && (since_ms..until_ms).contains(&record.time_ms)
     }
 
     /// What a record about the trail itself reports as missing.
     fn missing_before(&self, record: &Record<'_>) -> Option<Missing> {
         let Detail { cut_kept_in, previous_names_fingerprint: previous, .. } = &record.detail;
-        let is_other_key = |it: &String| *it != self.fingerprint && it != names::CLEAR;
+        // A search of the whole tenant finds records whatever their key is.
+        let is_other_key =
+            |it: &String| self.query.secret.is_some() && *it != self.fingerprint && it != names::CLEAR;
         match record.action {
             "audit_lost" | "audit_differs_from_anchor" => Some(Missing::Lost),
             "audit_started" | "audit_recovered" if cut_kept_in.is_some() => Some(Missing::Lost),
@@ -330,7 +355,7 @@ impl<'a> Scan<'a> {
     fn find_gaps(&mut self, chunk: &[u8]) {
         for Record { seq, time_ms, .. } in chunk.split(|byte| *byte == b'\n').filter_map(Record::parse) {
             match self.sequence {
-                0 if seq == 1 => self.note(Missing::BeforeTrail, time_ms),
+                0 if seq == 1 => self.note(Missing::BeforeFirstStart, time_ms),
                 0 => self.note(Missing::BeforeTrail, time_ms + DISORDER_MS),
                 last if last.checked_add(1) != Some(seq) => self.note(Missing::Lost, time_ms + DISORDER_MS),
                 _ => {}

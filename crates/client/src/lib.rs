@@ -286,12 +286,15 @@ calls! {
         secrets::AccessImageRequest) -> secrets::AccessImageResponse;
     /// Lists one page of secrets.
     Read list = "list secrets", SecretsClient.list(secrets::ListRequest) -> secrets::ListResponse;
-    /// A tenant's admin: lists the credentials that fetched a secret.
+    /// A tenant's auditor: lists the credentials that fetched a secret.
     Read list_readers = "list readers", ReadersClient.list_readers(
         secrets::ListReadersRequest) -> secrets::ListReadersResponse;
-    /// A tenant's admin: searches one page of the audit trails for the records of a secret.
+    /// A tenant's auditor: searches one page of the audit trails for the records of a secret.
     Read list_audit_rows = "search the audit trail", AuditClient.list_audit_rows(
         secrets::ListAuditRowsRequest) -> secrets::ListAuditRowsResponse;
+    /// A tenant's auditor: searches one page of the audit trails for any of the tenant's records.
+    Read list_tenant_audit_rows = "search the audit trail", AuditClient.list_tenant_audit_rows(
+        secrets::ListTenantAuditRowsRequest) -> secrets::ListAuditRowsResponse;
     /// Replaces payload, labels or annotations.
     Mutation update = "update secret", SecretsClient.update(
         secrets::UpdateRequest) -> secrets::UpdateResponse;

@@ -34,7 +34,7 @@ use crate::listing::Watches;
 use crate::metrics::Metrics;
 use crate::operations::keys::{Keys, keeper, reseal};
 use crate::operations::monitoring::{Monitoring, health, survey, totals};
-use crate::operations::{Local, Operations, anchor, backup, disk, history, members, readers, speed};
+use crate::operations::{Local, Operations, anchor, backup, disk, history, members, speed};
 use crate::pods::{PodService, scheduler};
 use crate::sealing::Sealing;
 use crate::secrets::SecretService;
@@ -235,7 +235,6 @@ fn background_tasks(
         ("moves", members::moves::run(operations.clone(), config.moved.clone()).boxed()),
         ("disk", disk::run(operations.clone(), config.threads).boxed()),
         ("speed", speed::run(operations.clone(), config.threads, config.cpu_wait).boxed()),
-        ("readers", readers::follow_members(core.clone()).boxed()),
         ("scheduling", duty::run(core.clone(), scheduler::Scheduler::new(pods.clone())).boxed()),
         ("fatal", await_fatal(core.clone()).boxed()),
     ]

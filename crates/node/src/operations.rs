@@ -16,7 +16,7 @@ pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod members;
 pub(crate) mod monitoring;
-pub(crate) mod readers;
+mod readers;
 pub(crate) mod speed;
 mod status;
 
@@ -27,10 +27,9 @@ use futures::future::BoxFuture;
 use pi_net::Security;
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1::SearchAuditResponse;
-use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::{Member, NodeId};
 use pi_runtime::shutdown::Shutdown;
-use pi_transport::{AuditSearch, IncomingData, Network, OperationsHandler, SecretPath, StatusDetail};
+use pi_transport::{AuditSearch, IncomingData, Network, OperationsHandler, StatusDetail};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -133,10 +132,6 @@ impl OperationsHandler for Operations {
         if self.drained.send_replace(false) {
             tracing::info!("undrained: this node is back in service");
         }
-    }
-
-    fn readers(&self, secret: &SecretPath) -> ListReadersResponse {
-        self.own_readers(secret)
     }
 
     fn search_audit(&self, search: AuditSearch) -> BoxFuture<'_, SearchAuditResponse> {

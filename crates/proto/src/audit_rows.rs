@@ -24,8 +24,8 @@ pub struct Findings {
     /// By encoded event. Grows to twice the limits before it is trimmed.
     rows: HashMap<Vec<u8>, Occurrences>,
     event_bytes: usize,
-    /// The latest time for each cause and node.
-    gaps: BTreeMap<(i32, u64), i64>,
+    /// The latest gap of each cause and node.
+    gaps: BTreeMap<(i32, u64), AuditGap>,
     /// A buffer, so that counting a known event allocates nothing.
     key: Vec<u8>,
 }
@@ -84,7 +84,7 @@ impl Findings {
 
     /// Notes that records up to `until_ms` may be missing.
     pub fn add_gap(&mut self, cause: Cause, node_id: u64, until_ms: i64) {
-        self.extend_gap(AuditGap { cause: cause.into(), node_id, until_ms });
+        self.extend_gap(AuditGap { cause: cause.into(), node_id, until_ms, is_first_start: false });
     }
 
     /// Adds the rows and gaps of a page.
@@ -104,13 +104,15 @@ impl Findings {
             last_time_ms,
         };
         let rows = self.take_fitting().into_iter().map(row).collect();
-        let gap = |((cause, node_id), until_ms)| AuditGap { cause, node_id, until_ms };
-        ListAuditRowsResponse { rows, gaps: self.gaps.into_iter().map(gap).collect(), ..Default::default() }
+        ListAuditRowsResponse { rows, gaps: self.gaps.into_values().collect(), ..Default::default() }
     }
 
-    fn extend_gap(&mut self, AuditGap { cause, node_id, until_ms }: AuditGap) {
-        let known = self.gaps.entry((cause, node_id)).or_default();
-        *known = until_ms.max(*known);
+    /// Adds a gap, unless a later one has the same cause and node.
+    pub fn extend_gap(&mut self, gap: AuditGap) {
+        let known = self.gaps.entry((gap.cause, gap.node_id)).or_insert(gap);
+        if gap.until_ms > known.until_ms {
+            *known = gap;
+        }
     }
 
     fn add(&mut self, event: &AuditEvent, more: Occurrences) {
@@ -236,7 +238,10 @@ mod tests {
         let page = all.into_page();
         let row = AuditRow { event: Some(event("ci".into())), count: 4, first_time_ms: 2, last_time_ms: 9 };
         assert_eq!(page.rows, [row]);
-        assert_eq!(page.gaps, [AuditGap { cause: Cause::RecordsLost.into(), node_id: 1, until_ms: 7 }]);
+        assert_eq!(
+            page.gaps,
+            [AuditGap { cause: Cause::RecordsLost.into(), node_id: 1, until_ms: 7, is_first_start: false }]
+        );
     }
 
     #[test]

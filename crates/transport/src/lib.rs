@@ -36,6 +36,6 @@ pub use local::{IncomingData, LocalNode};
 pub use network::Network;
 pub use operations::client::{PeerError, PeerInfo};
 pub use operations::service::{
-    AuditSearch, Operations, OperationsHandler, ReportedHead, SecretPath, StatusDetail,
+    AuditFilter, AuditSearch, Operations, OperationsHandler, ReportedHead, StatusDetail,
 };
 pub use server::{listen, serve};

@@ -104,9 +104,11 @@ impl pb::raft_server::Raft for Routes {
         self.answer(self.operations.change_drain(&self.node, from, |handler| handler.undrain()))
     }
 
+    /// Answers as a node of 0.15.0 does just after its start.
     async fn get_readers(&self, request: Request<pb::GetReadersRequest>) -> RpcResult<ListReadersResponse> {
-        let from = self.sender(&request, &request.get_ref().peer)?;
-        self.answer(self.operations.readers(&self.node, from, request.get_ref()))
+        self.sender(&request, &request.get_ref().peer)?;
+        let complete_since_ms = self.operations.handler.clock_ms();
+        Ok(Response::new(ListReadersResponse { complete_since_ms, ..ListReadersResponse::default() }))
     }
 
     async fn search_audit(
@@ -115,6 +117,13 @@ impl pb::raft_server::Raft for Routes {
     ) -> RpcResult<pb::SearchAuditResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.search_audit(&self.node, from, request.get_ref()).await)
+    }
+
+    async fn search_tenant_audit(
+        &self,
+        request: Request<pb::SearchAuditRequest>,
+    ) -> RpcResult<pb::SearchAuditResponse> {
+        self.search_audit(request).await
     }
 
     async fn report_audit_head(

@@ -136,7 +136,7 @@ actions! {
     WatchSecrets "watch_secrets" => "watch secrets",
     /// Lists the credentials that fetched a secret.
     ListReaders "list_readers" => "list who has read a secret",
-    /// Searches the audit trails for the records of a secret.
+    /// Searches the audit trails for the records of a tenant.
     SearchAudit "search_audit" => "search the audit trail",
     /// Creates a pod.
     CreatePod "create_pod" => "create pods",
@@ -229,7 +229,7 @@ impl Action {
             AccessSecret => (On::Secret, &[User(Accessor), Kubelet]),
             AccessImage => (On::Tenant, &[User(Puller)]),
             ListSecrets | WatchSecrets | ListPods | WatchPods => (On::Tenant, &[User(MetadataReader)]),
-            ListReaders | SearchAudit => (On::Tenant, &[User(Admin)]),
+            ListReaders | SearchAudit => (On::Tenant, &[User(Auditor)]),
             CreatePod | DeletePod => (On::Pod, &[User(Writer)]),
             GetPod => (On::Pod, &[User(MetadataReader)]),
             SetPodStatus => (On::Pod, &[Kubelet]),
@@ -246,7 +246,8 @@ impl Action {
             CreateCredential | ChangeCredential | DeleteCredential => {
                 (On::TenantOrRegion, &[User(Manager), Operator])
             }
-            ListCredentials | ListTenants => (On::TenantOrRegion, &[User(Admin), User(Manager), Operator]),
+            ListCredentials => (On::TenantOrRegion, &[User(Auditor), User(Manager), Operator]),
+            ListTenants => (On::TenantOrRegion, &[User(Admin), User(Manager), Operator]),
             GetCaller => (On::Region, &[AnyUser, Kubelet, Operator]),
         }
     }

@@ -21,6 +21,8 @@ pub const MATCHES_NO_IMAGE: &str = "matches no image";
 pub const REMOVED_DATE: &str = "the expiry date of the login for";
 /// From a node: starts the reason for its choice of a login, if no other secret matches the image.
 pub const ONLY_MATCH: &str = "it is the only matching login";
+/// From a node: starts the violation for a role that it does not know.
+pub const UNKNOWN_ROLE: &str = "Unsupported value";
 /// From a gateway: its contacts, which this setting lists, are outside the region.
 pub const CONTACTS_SETTING: &str = "`seeds`";
 /// From a gateway: it cannot resolve the names of the region's nodes.
@@ -59,6 +61,7 @@ mod tests {
         assert_eq!(UNNAMED_ENTRY, "entry");
         assert_eq!(MATCHES_NO_IMAGE, "matches no image");
         assert_eq!(REMOVED_DATE, "the expiry date of the login for");
+        assert_eq!(UNKNOWN_ROLE, "Unsupported value");
         assert_eq!(CONTACTS_SETTING, "`seeds`");
         assert_eq!(GATEWAY_NAME_SERVERS, "the gateway's name servers");
         assert_eq!(NO_CHANGE_BY_ATTEMPT, "nothing changed");

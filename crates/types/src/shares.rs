@@ -1,5 +1,5 @@
 //! Gives each tenant, and each caller of a tenant, a fair share of a bounded table: of queued
-//! requests, of watches, or of rows about readers and refusals.
+//! requests, of watches, or of records of refusals.
 //!
 //! A caller that is alone may fill the table. When it is full, a new entry displaces the oldest
 //! entry of the largest caller of the largest tenant. So callers that all want more end up with
@@ -144,11 +144,6 @@ impl<T> Shares<T> {
         self.items_by_ticket(holder).map_or(0, BTreeMap::len)
     }
 
-    /// A holder's items, oldest first.
-    pub fn items(&self, holder: &Holder) -> impl Iterator<Item = &T> {
-        self.items_by_ticket(holder).into_iter().flat_map(BTreeMap::values)
-    }
-
     /// All items, oldest first.
     pub fn into_items(self) -> impl Iterator<Item = T> {
         let members = self.groups.parts.into_values().flat_map(|(_, members)| members.parts.into_values());
@@ -180,7 +175,7 @@ impl<T> Shares<T> {
     }
 
     /// The bound that one more entry of `group` would exceed.
-    pub fn reached(&self, group: &Group, bounds: Bounds) -> Option<Reached> {
+    fn reached(&self, group: &Group, bounds: Bounds) -> Option<Reached> {
         if self.entries_of_group(group) >= bounds.group {
             return Some(Reached::Group);
         }
@@ -193,7 +188,7 @@ impl<T> Shares<T> {
     }
 
     /// The largest holder of one group.
-    pub fn largest_in(&self, group: &Group) -> Option<Holder> {
+    fn largest_in(&self, group: &Group) -> Option<Holder> {
         Some(Holder { group: group.clone(), member: self.groups.get(group)?.largest()?.clone() })
     }
 
@@ -202,15 +197,6 @@ impl<T> Shares<T> {
         let ticket = self.next_ticket();
         self.groups.grow(&holder.group, ticket).grow(&holder.member, ticket).insert(ticket, item);
         ticket
-    }
-
-    /// Replaces the item of an entry, and makes the entry its holder's newest.
-    pub fn renew(&mut self, holder: &Holder, old: Ticket, item: T) -> Option<Ticket> {
-        let ticket = self.next_ticket();
-        let items = self.groups.get_mut(&holder.group)?.get_mut(&holder.member)?;
-        items.remove(&old)?;
-        items.insert(ticket, item);
-        Some(ticket)
     }
 
     /// Frees an entry. Returns `None` if the holder has already lost it.

@@ -94,6 +94,7 @@ const NOT_FUZZED: &[&str] = &[
     "Admin/SetQuota",
     "Admin/Status",
     "Audit/ListAuditRows",
+    "Audit/ListTenantAuditRows",
     "Credentials/DeleteCredential",
     "Credentials/GetCaller",
     "Credentials/SetCredentialDisabled",

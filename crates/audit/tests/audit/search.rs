@@ -82,7 +82,15 @@ impl Trail {
 
     fn query<'a>(&'a self, names: &'a Names, since_ms: i64) -> Query<'a> {
         let (dir, written) = (self.dir.path(), self.head.sequence);
-        Query { dir, written, names, tenant: "acme", namespace: "prod", name: "db", since_ms }
+        Query {
+            dir,
+            written,
+            names,
+            tenant: "acme",
+            secret: Some(("prod", "db")),
+            since_ms,
+            until_ms: i64::MAX,
+        }
     }
 
     /// Searches in the smallest pages and in one, which must agree.

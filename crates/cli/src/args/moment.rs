@@ -1,4 +1,4 @@
-//! The dates and durations that `--expires` takes, for secrets and for credentials.
+//! The dates and durations that `--expires`, `--since` and `--until` take.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use pi_types::duration;
 
 /// A time as the user gave it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Moment {
     At(Timestamp),
     After(Duration),
@@ -16,6 +16,26 @@ impl Moment {
     /// A time of day needs a zone, so that it means the same on every machine.
     pub(crate) fn parse(text: &str) -> Option<Moment> {
         timestamp(text).map(Moment::At).or_else(|| duration_with_weeks(text).map(Moment::After))
+    }
+
+    /// Parses the value of an option whose duration counts back from now.
+    pub(crate) fn parse_past(text: &str) -> Result<Moment, &'static str> {
+        match Moment::parse(text) {
+            Some(Moment::After(Duration::ZERO)) => Err("must be longer than 0, such as 7d"),
+            Some(moment) => Ok(moment),
+            None => Err(
+                "expected a duration such as 12h or 30d, or a date such as 2026-03-01 or 2026-03-01T12:00:00Z",
+            ),
+        }
+    }
+
+    /// Like [`Self::time_ms`], but a duration counts back from now. Never before the Unix epoch.
+    pub(crate) fn past_ms(self, now_ms: i64) -> i64 {
+        let time_ms = match self {
+            Moment::At(time) => time.as_millisecond(),
+            Moment::After(age) => now_ms.saturating_sub_unsigned(pi_runtime::time::millis(age)),
+        };
+        time_ms.max(0) / 1_000 * 1_000
     }
 
     /// Milliseconds since the Unix epoch. Rounds down to seconds, so that the time that `pi` shows

@@ -37,8 +37,8 @@ pub(crate) struct ApiCredentialCreateArgs {
     #[arg(long, value_name = "TENANT", group = "grant", requires = "role")]
     pub tenant: Option<TenantId>,
     /// Roles, separated by commas: "read" (list, describe), "write" (create, update, delete),
-    /// "access" (reveal passwords), "pull" (get pull credentials), "admin" (these four, and list
-    /// credentials, readers and audit records), "manage" (manage the tenant's API credentials)
+    /// "access" (reveal passwords), "pull" (get pull credentials), "audit" (search the audit trail,
+    /// list API credentials), "admin" (these five), "manage" (manage the tenant's API credentials)
     #[arg(long, value_name = "ROLES", conflicts_with_all = ["kubelet", "operator", "resume"])]
     pub role: Option<Roles>,
     #[command(flatten)]

@@ -259,7 +259,9 @@ fn boolean(field: &Field<'_>) -> Result<bool, Invalid> {
 fn roles(field: &Field<'_>) -> Result<Roles, Invalid> {
     let role = |name: &String| Role::ALL.into_iter().find(|role| role.as_str() == name);
     let roles: Option<Roles> = strings(field)?.iter().map(role).collect();
-    roles.ok_or_else(|| field.invalid("unknown role. The roles are admin, write, read, access and pull"))
+    roles.ok_or_else(|| {
+        field.invalid("unknown role. The roles are admin, write, read, access, pull and audit")
+    })
 }
 
 fn time_ms(field: &Field<'_>) -> Result<i64, Invalid> {

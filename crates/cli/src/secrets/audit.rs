@@ -1,7 +1,10 @@
-//! `pi secret audit`: who read or changed a secret, from the audit trails of all nodes.
+//! `pi secret audit`: who read or changed a tenant's secrets, from the audit trails of all nodes.
+//! `wanted` turns the options into a request.
 //!
 //! **Invariant:** the command prints all that it found, also if a search fails midway, and never
 //! claims that the result is complete from an earlier time than the nodes report.
+
+pub(super) mod wanted;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -11,15 +14,16 @@ use clap::Args;
 use futures::future::join_all;
 use pi_client::Client;
 use pi_client::secrets::audit_gap::Cause;
-use pi_client::secrets::{AuditEvent, AuditGap, AuditRow, ListAuditRowsRequest};
+use pi_client::secrets::{
+    AuditEvent, AuditGap, AuditRow, ListAuditRowsRequest, ListAuditRowsResponse, ListTenantAuditRowsRequest,
+};
 use pi_proto::audit_rows::{Findings, ROWS_MAX};
-use pi_types::duration;
 use serde_json::{Value, json};
 
+use self::wanted::{WantedArgs, is_of_one_secret};
 use crate::args::DataOutput;
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::input;
 use crate::output::{Table, or_none, timestamp};
 use crate::print::{Envelope, Report};
 use crate::session::{Region, Session};
@@ -28,29 +32,22 @@ use crate::session::{Region, Session};
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The claims that the table shows of a job, a pod or a person. Without any, it shows `sub`.
 const SHOWN_CLAIMS: [&str; 6] = ["repository", "run", "job", "pod", "email", "username"];
+/// Stands for a secret whose name the region no longer knows.
+const UNKNOWN: &str = "<unknown>";
 
 /// `pi secret audit`.
 #[derive(Debug, Args)]
 pub(crate) struct SecretAuditArgs {
-    /// Name of the secret, which may have been deleted
-    #[arg(value_name = "NAME")]
-    name: String,
-    /// How far back to search, such as 90m, 12h or 30d
-    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = period)]
-    since: Duration,
+    #[command(flatten)]
+    wanted: WantedArgs,
     #[command(flatten)]
     output: DataOutput,
-}
-
-fn period(text: &str) -> Result<Duration, String> {
-    let period = duration::parse(text).map_err(|error| error.to_string())?;
-    if period.is_zero() { Err("must be longer than 0, such as 7d".to_owned()) } else { Ok(period) }
 }
 
 /// The result of one region.
 struct Searched<'a> {
     region: Region<'a>,
-    since_ms: i64,
+    request: &'a ListTenantAuditRowsRequest,
     /// In the order of their first records.
     rows: Vec<AuditRow>,
     gaps: Vec<AuditGap>,
@@ -62,26 +59,23 @@ struct Searched<'a> {
 type Progress = Cell<(u64, u64)>;
 
 pub(crate) async fn run(args: &SecretAuditArgs, cx: &Context) -> Result {
-    let name = input::secret_name(&args.name)?;
+    let mut request = args.wanted.request(cx)?;
     let session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
-    let period_ms = i64::try_from(args.since.as_millis()).unwrap_or(i64::MAX);
-    // A whole second, so that the printed time is exact.
-    let since_ms = (cx.now_ms() - period_ms).max(0) / 1_000 * 1_000;
-    let request =
-        ListAuditRowsRequest { namespace: session.namespace(), name, since_ms, ..Default::default() };
+    if args.wanted.is_in_one_namespace(cx)? {
+        request.namespace = session.namespace();
+    }
 
     let progress = Vec::from_iter(session.regions().map(|_| Progress::default()));
-    let searches =
-        session.regions().zip(&progress).map(|(region, done)| search(region, request.clone(), done));
+    let searches = session.regions().zip(&progress).map(|(region, done)| search(region, &request, done));
     let all = showing_progress(cx, &progress, join_all(searches)).await;
 
     Report::new(Envelope::Key("regions"), all.iter().map(Searched::value))
-        .text(table(&all))
+        .text(table(&all, &request))
         .print(args.output.format, cx)?;
 
     let mut tally = Tally::default();
     for searched in all {
-        searched.explain(&request);
+        searched.explain();
         tally.failed += searched.gaps.iter().filter(|gap| is_unanswered(gap.cause())).count();
         tally.done += usize::from(!searched.rows.is_empty());
         tally.record(cx, searched.region.label(), searched.failure.map_or(Ok(()), Err));
@@ -92,30 +86,40 @@ pub(crate) async fn run(args: &SecretAuditArgs, cx: &Context) -> Result {
 /// Reads all pages of one region.
 async fn search<'a>(
     region: Region<'a>,
-    mut request: ListAuditRowsRequest,
+    request: &'a ListTenantAuditRowsRequest,
     progress: &Progress,
 ) -> Searched<'a> {
-    request.region = region.to_string();
+    let mut next = ListTenantAuditRowsRequest { region: region.to_string(), ..request.clone() };
     let mut findings = Findings::default();
     let failure = loop {
-        let mut page = match region.read(Client::list_audit_rows, request.clone()).await {
+        let mut page = match read_page(region, next.clone()).await {
             Ok(page) => page,
             Err(failure) => break Some(failure),
         };
-        request.page_token = std::mem::take(&mut page.next_page_token);
+        next.page_token = std::mem::take(&mut page.next_page_token);
         // A page for which the nodes were busy reports no sizes.
         if page.searched_bytes > 0 {
             progress.set((progress.get().0.saturating_add(page.searched_bytes), page.remaining_bytes));
         }
         findings.add_page(page);
-        if request.page_token.is_empty() {
+        if next.page_token.is_empty() {
             break None;
         }
     };
 
     let mut page = findings.into_page();
     page.rows.sort_by_key(|row| (row.first_time_ms, row.last_time_ms));
-    Searched { region, since_ms: request.since_ms, rows: page.rows, gaps: page.gaps, failure }
+    Searched { region, request, rows: page.rows, gaps: page.gaps, failure }
+}
+
+async fn read_page(target: Region<'_>, request: ListTenantAuditRowsRequest) -> Result<ListAuditRowsResponse> {
+    // Rolling upgrade from 0.15.0: its nodes have only `ListAuditRows`.
+    if is_of_one_secret(&request) && request.credential.is_empty() && request.until_ms.is_none() {
+        let ListTenantAuditRowsRequest { region, namespace, name, since_ms, page_token, .. } = request;
+        let request = ListAuditRowsRequest { region, namespace, name, since_ms, page_token };
+        return target.read(Client::list_audit_rows, request).await;
+    }
+    target.read(Client::list_tenant_audit_rows, request).await
 }
 
 async fn showing_progress<T>(cx: &Context, regions: &[Progress], work: impl Future<Output = T>) -> T {
@@ -145,31 +149,49 @@ fn end_of(gap: &AuditGap) -> String {
 }
 
 impl Searched<'_> {
-    /// The time from which all trails were searched. `None` if one of them was not.
+    /// The time from which all trails were searched. `None` if one of them was not, or if that
+    /// time is after the wanted period.
     fn complete_since(&self) -> Option<String> {
         let is_open = |cause| is_unanswered(cause) || matches!(cause, Cause::TrailOff | Cause::TrailFailing);
         if self.failure.is_some() || self.gaps.iter().any(|gap| is_open(gap.cause())) {
             return None;
         }
-        let latest =
-            self.gaps.iter().filter(|gap| gap.until_ms >= self.since_ms).max_by_key(|gap| gap.until_ms);
-        Some(latest.map_or_else(|| timestamp(self.since_ms), end_of))
+        let ListTenantAuditRowsRequest { since_ms, until_ms, .. } = *self.request;
+        match self.gaps.iter().filter(|gap| gap.until_ms >= since_ms).max_by_key(|gap| gap.until_ms) {
+            Some(gap) if until_ms.is_some_and(|end_ms| gap.until_ms.saturating_add(1_000) >= end_ms) => None,
+            Some(gap) => Some(end_of(gap)),
+            None => Some(timestamp(since_ms)),
+        }
     }
 
     /// Writes the warnings, and the time from which the result is complete.
-    fn explain(&self, request: &ListAuditRowsRequest) {
-        // Of the starts of the trails, only the latest matters.
-        let (starts, others): (Vec<&AuditGap>, Vec<_>) =
+    fn explain(&self) {
+        let complete_since = self.complete_since();
+        // Of the starts of the trails, only the latest matters. A young trail has lost nothing, so
+        // the note's time is enough for it.
+        let (mut starts, others): (Vec<&AuditGap>, Vec<_>) =
             self.gaps.iter().partition(|gap| gap.cause() == Cause::TrailBegins);
+        starts.retain(|gap| !gap.is_first_start || complete_since.is_none());
         for gap in others.into_iter().chain(starts.into_iter().max_by_key(|gap| gap.until_ms)) {
             self.region.warn(&warning(gap));
         }
 
-        let Some(time) = self.complete_since() else { return };
-        let ListAuditRowsRequest { namespace, name, .. } = request;
+        let is_unknown = |row: &&AuditRow| row.event.as_ref().is_some_and(|event| event.is_secret_unknown);
+        let unknown: u64 = self.rows.iter().filter(is_unknown).map(|row| row.count).sum();
+        if unknown > 0 {
+            self.region.note(&format!(
+                "{unknown} record(s) show the secret {UNKNOWN}, because the region no longer knows its name. If \
+                 you know the name: `pi secret audit NAME -n NAMESPACE`"
+            ));
+        }
+
+        let Some(time) = complete_since else { return };
         let mut note = format!("searched the audit trails of all nodes from {time}");
+        if let Some(until_ms) = self.request.until_ms {
+            note += &format!(" to {}", timestamp(until_ms));
+        }
         if self.rows.is_empty() {
-            note += &format!(", and found no record of secret \"{name}\" in namespace {namespace}");
+            note += &format!(", and found no record{}", wanted::describe(self.request));
         }
         self.region.note(&note);
     }
@@ -186,7 +208,33 @@ impl Searched<'_> {
             "region": self.region.name.as_str(),
             "completeSince": self.complete_since(),
             "missing": Value::from_iter(self.gaps.iter().map(gap)),
-            "rows": Value::from_iter(self.rows.iter().filter_map(|row| Some(row_value(row, row.event.as_ref()?)))),
+            "rows": Value::from_iter(self.rows.iter().filter_map(|row| Some(self.row_value(row, row.event.as_ref()?)))),
+        })
+    }
+
+    fn row_value(&self, row: &AuditRow, event: &AuditEvent) -> Value {
+        let known = |text: &String| (!text.is_empty()).then(|| text.clone());
+        let (namespace, name) = if is_of_one_secret(self.request) {
+            (&self.request.namespace, &self.request.name)
+        } else {
+            (&event.namespace, &event.name)
+        };
+        json!({
+            "action": event.action,
+            "namespace": known(namespace),
+            "secret": if event.is_secret_unknown { Some(UNKNOWN.to_owned()) } else { known(name) },
+            "targetKey": known(&event.target_access_key_id),
+            "purge": event.purge,
+            "dryRun": event.dry_run,
+            "credential": credential(event),
+            "accessKey": known(&event.access_key_id),
+            "address": known(&event.client_address),
+            "workload": event.workload,
+            "outcome": event.outcome,
+            "generation": (event.generation != 0).then_some(event.generation),
+            "count": row.count,
+            "first": timestamp(row.first_time_ms),
+            "last": timestamp(row.last_time_ms),
         })
     }
 }
@@ -205,7 +253,8 @@ fn warning(gap: &AuditGap) -> String {
             before(format!("node {node} was removed. An operator may still have its trail"))
         }
         Cause::TooManyRows => before(format!(
-            "there are too many rows (at most {ROWS_MAX}, or 2 MiB). An operator can search the trails' files"
+            "there are too many rows (at most {ROWS_MAX}, or 2 MiB). To see them, search a shorter period \
+             with --since and --until, or one secret or credential"
         )),
         Cause::RegionRestored => {
             "the region was restored or recovered, so the records of its earlier nodes are \
@@ -214,7 +263,7 @@ fn warning(gap: &AuditGap) -> String {
         }
         Cause::TrailOff => of_node("its audit trail is turned off"),
         Cause::TrailFailing => of_node("it cannot write its audit trail. Ask an operator to repair it"),
-        Cause::NoAnswer => of_node("it did not respond (down, slow or busy). Try again later"),
+        Cause::NoAnswer => of_node("it did not respond (down, slow, busy or not upgraded). Try again later"),
         Cause::TrailUnreadable => of_node("it cannot read its audit trail. Ask an operator to repair it"),
         Cause::Unspecified => before("of a cause that only a later release of `pi` knows".to_owned()),
     }
@@ -227,17 +276,19 @@ struct Line<'a> {
     event: &'a AuditEvent,
 }
 
-fn table(all: &[Searched<'_>]) -> String {
+fn table(all: &[Searched<'_>], request: &ListTenantAuditRowsRequest) -> String {
     let lines = all.iter().flat_map(|Searched { region, rows, .. }| {
         rows.iter().filter_map(|row| Some(Line { region: *region, row, event: row.event.as_ref()? }))
     });
     let has_workloads = lines.clone().any(|line| !line.event.workload.is_empty());
+    let has_targets = lines.clone().any(|line| !line.event.target_access_key_id.is_empty());
     let generation =
         |event: &AuditEvent| Some(event.generation).filter(|it| *it != 0).map(|it| it.to_string());
 
     Table::new(lines)
         .column("REGION", |line| line.region)
         .column("ACTION", |line| marked_action(line.event))
+        .column_if(!is_of_one_secret(request), "SECRET", |line| secret(line.event))
         .column("CREDENTIAL", |line| credential(line.event))
         .column("ACCESS KEY", |line| or_none(&line.event.access_key_id))
         .column("ADDRESS", |line| or_none(&line.event.client_address))
@@ -247,25 +298,8 @@ fn table(all: &[Searched<'_>]) -> String {
         .column("COUNT", |line| line.row.count)
         .column("FIRST", |line| timestamp(line.row.first_time_ms))
         .column("LAST", |line| timestamp(line.row.last_time_ms))
+        .column_if(has_targets, "TARGET KEY", |line| or_none(&line.event.target_access_key_id))
         .render_rows(false)
-}
-
-fn row_value(row: &AuditRow, event: &AuditEvent) -> Value {
-    let known = |text: &String| (!text.is_empty()).then(|| text.clone());
-    json!({
-        "action": event.action,
-        "purge": event.purge,
-        "dryRun": event.dry_run,
-        "credential": credential(event),
-        "accessKey": known(&event.access_key_id),
-        "address": known(&event.client_address),
-        "workload": event.workload,
-        "outcome": event.outcome,
-        "generation": (event.generation != 0).then_some(event.generation),
-        "count": row.count,
-        "first": timestamp(row.first_time_ms),
-        "last": timestamp(row.last_time_ms),
-    })
 }
 
 fn marked_action(AuditEvent { action, purge, dry_run, .. }: &AuditEvent) -> String {
@@ -276,6 +310,14 @@ fn marked_action(AuditEvent { action, purge, dry_run, .. }: &AuditEvent) -> Stri
         (false, false) => "",
     };
     format!("{action}{mark}")
+}
+
+fn secret(event: &AuditEvent) -> String {
+    match event {
+        AuditEvent { is_secret_unknown: true, .. } => UNKNOWN.to_owned(),
+        AuditEvent { name, .. } if name.is_empty() => or_none(name),
+        AuditEvent { namespace, name, .. } => format!("{namespace}/{name}"),
+    }
 }
 
 fn credential(event: &AuditEvent) -> String {

@@ -119,7 +119,7 @@ pub(crate) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
 fn deletion_note(region: Region<'_>, Id { namespace, name, .. }: &Id, deleted: &Version) -> String {
     format!(
         "revision {} was deleted at {}. TIME and AUTHOR show when and by whom its payload was stored, not \
-         deleted. The tenant's admin can see who deleted it: `pi secret audit {name} -n {namespace} -r {region}`",
+         deleted. The tenant's admin or auditor can see who deleted it: `pi secret audit {name} -n {namespace} -r {region}`",
         deleted.revision,
         timestamp(end_ms(deleted))
     )

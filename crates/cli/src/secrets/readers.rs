@@ -9,7 +9,8 @@ use pi_client::secrets::{ListReadersRequest, ListReadersResponse, Reader};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use crate::args::DataOutput;
+use super::audit::wanted::check_since;
+use crate::args::{DataOutput, Moment};
 use crate::context::Context;
 use crate::failure::Result;
 use crate::input;
@@ -23,6 +24,9 @@ pub(crate) struct SecretReadersArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub name: String,
+    /// How far back to search: a duration such as 12h or 30d, or a date. Default: 7d
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse_past)]
+    pub since: Option<Moment>,
     #[command(flatten)]
     pub output: DataOutput,
 }
@@ -39,14 +43,25 @@ struct Row<'a> {
 /// Prints the readers of one secret in each region.
 pub(crate) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
     let name = input::secret_name(&args.name)?;
+    let now_ms = cx.now_ms();
+    // 0 selects the region's default.
+    let since_ms = args.since.map_or(0, |since| since.past_ms(now_ms).max(1));
+    check_since(since_ms, now_ms)?;
+
     let session = Session::open(cx).await?;
     let list = async |region: Region<'_>| {
         let request = ListReadersRequest {
             region: region.to_string(),
             namespace: session.namespace(),
             name: name.clone(),
+            since_ms,
         };
-        region.read(Client::list_readers, request).await
+        let mut list = region.read_within(session.settings.timeout(), Client::list_readers, request).await?;
+
+        // Rolling upgrade from 0.15.0: its nodes ignore `since_ms`.
+        list.readers.retain(|reader| reader.time_ms >= since_ms);
+        list.complete_since_ms = list.complete_since_ms.max(since_ms);
+        Ok(list)
     };
 
     let (lists, tally) = session.read_each(list).await;
@@ -59,7 +74,7 @@ pub(crate) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
     for (region, list) in &lists {
         let region = session.region(region);
         let audit = format!(
-            "To search the audit trail: `pi secret audit {name} -n {} -r {region}`",
+            "For all records in the audit trail: `pi secret audit {name} -n {} -r {region}`",
             session.namespace()
         );
         if list.unanswered_nodes.is_empty() {
@@ -144,8 +159,8 @@ fn gap(list: &ListReadersResponse) -> String {
     let ids: Vec<_> = list.unanswered_nodes.iter().map(u64::to_string).collect();
     let nodes = if ids.len() == 1 { "node" } else { "nodes" };
     format!(
-        "the list may be missing some reads of the secret, because {nodes} {} did not respond (down, slow \
-         or not upgraded). Try again later",
+        "the list may be missing some reads of the secret, because {nodes} {} did not finish the search \
+         (down, slow or without an audit trail). For a large trail, shorten --since or add --request-timeout 1m",
         ids.join(", ")
     )
 }

@@ -5,7 +5,9 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use pi_proto::reason;
 use pi_proto::secrets::v1::audit_gap::Cause;
 use pi_proto::secrets::v1::audit_server::Audit;
-use pi_proto::secrets::v1::{AuditEvent, AuditGap, AuditRow, ListAuditRowsRequest, ListAuditRowsResponse};
+use pi_proto::secrets::v1::{
+    AuditEvent, AuditGap, AuditRow, ListAuditRowsRequest, ListAuditRowsResponse, ListTenantAuditRowsRequest,
+};
 use pi_proto::status::status;
 use pi_test_support::Exit;
 use tonic::{Code, Request, Response};
@@ -54,12 +56,39 @@ impl Audit for Fake {
             return Err(status(Code::PermissionDenied, reason::PERMISSION_DENIED, "denied", &[]).build());
         }
         let cause = Cause::from_str_name(&format!("CAUSE_{}", name.to_uppercase().replace('-', "_")));
-        let gap = |cause: Cause| AuditGap { cause: cause.into(), node_id: 2, until_ms: TIME_MS + 500 };
+        let gap = |cause: Cause| AuditGap {
+            cause: cause.into(),
+            node_id: 2,
+            until_ms: TIME_MS + 500,
+            is_first_start: false,
+        };
         let (action, principal, outcome) = ("delete_secret".into(), "erin".into(), "DENIED".into());
         let purge =
             AuditEvent { action, principal, outcome, purge: true, dry_run: true, ..Default::default() };
         let (rows, gaps) = (vec![row(purge, 9), row(access, 5)], Vec::from_iter(cause.map(gap)));
         Ok(Response::new(ListAuditRowsResponse { rows, gaps, ..Default::default() }))
+    }
+
+    /// The trail is young. A search for a credential finds nothing.
+    async fn list_tenant_audit_rows(
+        &self,
+        request: Request<ListTenantAuditRowsRequest>,
+    ) -> Reply<ListAuditRowsResponse> {
+        let row =
+            |event| AuditRow { event: Some(event), count: 2, first_time_ms: TIME_MS, last_time_ms: TIME_MS };
+        let mut rows = vec![
+            row(AuditEvent { namespace: "web".into(), name: "db".into(), ..Default::default() }),
+            row(AuditEvent { is_secret_unknown: true, ..Default::default() }),
+            row(AuditEvent { target_access_key_id: "PIAK2".into(), ..Default::default() }),
+        ];
+        rows.retain(|_| request.get_ref().credential.is_empty());
+        let start = AuditGap {
+            cause: Cause::TrailBegins.into(),
+            node_id: 2,
+            until_ms: TIME_MS,
+            is_first_start: true,
+        };
+        Ok(Response::new(ListAuditRowsResponse { rows, gaps: vec![start], ..Default::default() }))
     }
 }
 
@@ -118,9 +147,41 @@ fn each_gap_has_a_warning_and_only_a_missing_answer_fails() {
 }
 
 #[test]
+fn a_search_of_the_tenant_names_secrets_and_warns_of_a_young_trail_only_if_it_covers_nothing() {
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    let search = |more: &[&str]| home.pi(&[&["secret", "audit", "--since=2025-11-01"], more].concat());
+
+    let all = search(&["-A", "--until=2025-12-01"]);
+    for text in ["SECRET", "web/db", "<unknown>", "TARGET KEY", "PIAK2"] {
+        assert!(all.out.contains(text), "{text}: {}", all.out);
+    }
+    assert!(
+        all.err.contains("2 record(s) show the secret <unknown>") && !all.err.contains("warning"),
+        "{}",
+        all.err
+    );
+    assert!(all.err.ends_with("from 2025-11-24T16:00:01Z to 2025-12-01T00:00:00Z\n"), "{}", all.err);
+
+    let before_start = search(&["-A", "--until=2025-11-20"]).err;
+    assert!(
+        before_start.contains("has no older ones") && !before_start.contains("searched"),
+        "{before_start}"
+    );
+    let quiet = search(&["--credential=ci"]).err;
+    assert!(quiet.contains("no record by credential \"ci\". It may still be in use"), "{quiet}");
+}
+
+#[test]
 fn a_bad_period_is_refused() {
     let home = home_of(&Fake::start(&["us-central1"], &[]));
-    for since in ["--since=7", "--since=0", "--since=-1d", "--since=1w", "--since=999999d"] {
+    for since in [
+        "--since=7",
+        "--since=0",
+        "--since=-1d",
+        "--since=999999d",
+        "--since=2200-01-01",
+        "--until=1969-12-31",
+    ] {
         let ran = home.pi(&["secret", "audit", "db", since]);
         assert!(ran.code == Exit::Usage && ran.err.contains("--since"), "{since}: {}", ran.err);
     }

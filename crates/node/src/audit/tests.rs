@@ -48,7 +48,7 @@ fn tenant() -> Caller {
 }
 
 static NO_NOTES: Notes =
-    Notes { tenant: None, credential: None, detail: None, shown_key: None, generation: None, fetch: None };
+    Notes { tenant: None, credential: None, detail: None, shown_key: None, generation: None };
 
 fn context<'a>(action: Action, caller: &'a Caller, info: &'a RequestInfo) -> AuditContext<'a> {
     AuditContext { action, caller: Some(caller), info, notes: &NO_NOTES }

@@ -109,7 +109,8 @@ namespaced!(|it| or_default(&it.namespace), |_| None => pods::GetRequest, pods::
 
 // An empty namespace means all of them, and `listing` leaves out those beyond the scope.
 namespaced!(|it| optional(&it.namespace), |_| None =>
-    secrets::ListRequest, secrets::WatchRequest, pods::ListRequest, pods::WatchRequest);
+    secrets::ListRequest, secrets::WatchRequest, pods::ListRequest, pods::WatchRequest,
+    secrets::ListTenantAuditRowsRequest);
 
 // These are about the region, a machine or credentials. Only kubelets report on pods.
 namespaced!(|_| Ok(None), |_| None =>

@@ -12,12 +12,13 @@ use pi_proto::audit_rows::Findings;
 use pi_proto::raft::v1::{AuditPageToken, AuditPosition, SearchAuditResponse};
 use pi_proto::secrets::v1::audit_gap::Cause;
 use pi_proto::secrets::v1::audit_server::Audit;
-use pi_proto::secrets::v1::{ListAuditRowsRequest, ListAuditRowsResponse};
+use pi_proto::secrets::v1::{ListAuditRowsRequest, ListAuditRowsResponse, ListTenantAuditRowsRequest};
 use pi_raft::{Member, NodeId};
 use pi_runtime::tasks::on_thread;
 use pi_runtime::time::millis;
 use pi_state::{Header, query};
-use pi_transport::{AuditSearch, SecretPath};
+use pi_transport::{AuditFilter, AuditSearch};
+use pi_types::TenantId;
 use pi_types::authorize::Action;
 use pi_types::shares::Holder;
 use prost::Message as _;
@@ -28,7 +29,7 @@ use tonic::Request;
 use super::Operations;
 use crate::audit::search::unsearched;
 use crate::core::{Call, Reply, View, serve};
-use crate::validate::Target;
+use crate::validate::{Target, validated};
 use crate::{Failure, Result};
 
 /// The most time that a node gets for a page. It may wait for its turn for half of its time, and
@@ -39,55 +40,85 @@ const WAITS_MAX: u32 = 20;
 /// Enough for the positions of far more nodes than a region can have.
 const TOKEN_BYTES_MAX: usize = 4_096;
 
+/// The next position of each node that has not finished.
+pub(super) type Positions = BTreeMap<NodeId, AuditPosition>;
+
 #[tonic::async_trait]
 impl Audit for Operations {
     async fn list_audit_rows(&self, request: Request<ListAuditRowsRequest>) -> Reply<ListAuditRowsResponse> {
-        serve!(self, request, Action::SearchAudit, search_region)
+        serve!(self, request, Action::SearchAudit, search_secret)
+    }
+
+    async fn list_tenant_audit_rows(
+        &self,
+        request: Request<ListTenantAuditRowsRequest>,
+    ) -> Reply<ListAuditRowsResponse> {
+        serve!(self, request, Action::SearchAudit, search_tenant)
     }
 }
 
 impl Operations {
-    async fn search_region(
+    async fn search_secret(
         &self,
         call: &mut Call,
         request: ListAuditRowsRequest,
     ) -> Result<ListAuditRowsResponse> {
         let Target { namespace, name } = Target::read(&request.namespace, &request.name)?;
         call.about_secret(&namespace, &name);
-        let secret = SecretPath { tenant: call.tenant()?.clone(), namespace, name };
-        let resumed = read_token(&request.page_token)?;
+        let filter = AuditFilter::of_secret(call.tenant()?.clone(), namespace, name, request.since_ms);
+        self.answer_search(call, &filter, &request.page_token).await
+    }
 
+    async fn search_tenant(
+        &self,
+        call: &mut Call,
+        request: ListTenantAuditRowsRequest,
+    ) -> Result<ListAuditRowsResponse> {
+        let filter = read_filter(call.tenant()?, &request)?;
+        self.answer_search(call, &filter, &request.page_token).await
+    }
+
+    async fn answer_search(
+        &self,
+        call: &mut Call,
+        filter: &AuditFilter,
+        page_token: &[u8],
+    ) -> Result<ListAuditRowsResponse> {
+        let (page, positions) = self.search_region(call, filter, read_token(page_token)?).await?;
+        let next_page_token = AuditPageToken { positions }.encode_to_vec();
+        self.core.wait_to_send_report(call, ListAuditRowsResponse { next_page_token, ..page }).await
+    }
+
+    /// Searches the trails of all nodes for one page, which has no token.
+    pub(super) async fn search_region(
+        &self,
+        call: &mut Call,
+        filter: &AuditFilter,
+        resumed: Option<Positions>,
+    ) -> Result<(ListAuditRowsResponse, Positions)> {
         let view = self.core.view(call).await?;
         let members = self.core.replica().members().nodes;
-        let mut findings = self.gaps_of_region(&view, &members, request.since_ms)?;
+        let mut findings = self.gaps_of_region(&view, &members, filter.since_ms)?;
         drop(view);
 
         let positions =
             resumed.unwrap_or_else(|| members.keys().map(|id| (*id, Default::default())).collect());
         let limit = NODE_TIMEOUT.min(call.deadline.saturating_duration_since(Instant::now()) * 4 / 5);
         let asked = positions.iter().map(|(id, from)| {
-            let search =
-                AuditSearch { secret: secret.clone(), since_ms: request.since_ms, from: *from, limit };
+            let search = AuditSearch { filter: filter.clone(), from: *from, limit };
             self.ask_to_search(*id, members.get(id), search)
         });
 
-        let mut token = AuditPageToken::default();
+        let mut unfinished = Positions::new();
         let (mut searched_bytes, mut remaining_bytes) = (0, 0);
         for (id, answer) in positions.keys().zip(join_all(asked).await) {
             let page = answer.page.unwrap_or_default();
             searched_bytes = page.searched_bytes.saturating_add(searched_bytes);
             remaining_bytes = page.remaining_bytes.saturating_add(remaining_bytes);
             findings.add_page(page);
-            token.positions.extend(answer.next.map(|next| (*id, next)));
+            unfinished.extend(answer.next.map(|next| (*id, next)));
         }
-        let next_page_token = token.encode_to_vec();
-        let page = ListAuditRowsResponse {
-            next_page_token,
-            searched_bytes,
-            remaining_bytes,
-            ..findings.into_page()
-        };
-        self.core.wait_to_send_report(call, page).await
+        Ok((ListAuditRowsResponse { searched_bytes, remaining_bytes, ..findings.into_page() }, unfinished))
     }
 
     /// The gaps that nodes have left which are no longer members.
@@ -142,7 +173,8 @@ impl Operations {
         // A change is answered before its record is written, and its caller may search right away.
         _ = timeout(limit / 8, recorder.trail().catch_up()).await;
 
-        let holder = Holder::for_namespace(search.secret.tenant.clone(), search.secret.namespace.clone());
+        let AuditFilter { tenant, namespace, .. } = &search.filter;
+        let holder = Holder::for_namespace(tenant.clone(), namespace.clone().unwrap_or_default());
         let Some(permit) = self.core.wait_to_search(holder, deadline).await else {
             if search.from.waits >= WAITS_MAX {
                 return unsearched(Cause::NoAnswer, node);
@@ -153,21 +185,53 @@ impl Operations {
 
         // If the caller leaves, this future is dropped, which closes the channel.
         let (caller, _waiting) = oneshot::channel::<()>();
-        let stop_at = Instant::now() + limit / 4;
+        let state = self.core.replica().read_stale();
         let searched = on_thread(move || {
             let _permit = permit;
             pi_audit::search::lower_thread_priority();
-            recorder.search(&search, || caller.is_closed() || Instant::now() >= stop_at)
+            let secrets = recorder.known_secrets(&*state, &search.filter)?;
+            drop(state);
+
+            let stop_at = Instant::now() + limit / 4;
+            anyhow::Ok(recorder.search(&search, &secrets, || caller.is_closed() || Instant::now() >= stop_at))
         });
-        searched.await.unwrap_or_else(|error| {
+        searched.await.map_err(anyhow::Error::from).flatten().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot search the audit trail for a tenant");
             unsearched(Cause::NoAnswer, node)
         })
     }
 }
 
+fn read_filter(tenant: &TenantId, request: &ListTenantAuditRowsRequest) -> Result<AuditFilter> {
+    let ListTenantAuditRowsRequest { namespace, name, credential, since_ms, until_ms, .. } = request;
+    validated(|fields| {
+        if until_ms.is_some_and(|until_ms| until_ms <= *since_ms) {
+            fields.refuse("until_ms", "must be later than `since_ms`");
+        }
+        let credential = match credential.split_once(':') {
+            None if credential.is_empty() => None,
+            None => fields.named("credential", credential),
+            Some((owner, name)) if owner == tenant.as_str() => fields.named("credential", name),
+            Some(_) => {
+                fields.refuse("credential", format!("must be a credential of your own tenant, {tenant}"));
+                None
+            }
+        };
+
+        let (namespace, name) = (fields.optional(namespace), fields.optional(name));
+        Some(AuditFilter {
+            tenant: tenant.clone(),
+            namespace,
+            name,
+            credential,
+            since_ms: *since_ms,
+            until_ms: *until_ms,
+        })
+    })
+}
+
 /// `None` for the first page. A forged token only moves the start of its caller's own search.
-fn read_token(token: &[u8]) -> Result<Option<BTreeMap<NodeId, AuditPosition>>> {
+fn read_token(token: &[u8]) -> Result<Option<Positions>> {
     if token.is_empty() {
         return Ok(None);
     }

@@ -56,7 +56,7 @@ impl SecretService {
             }
         }
         // The audit record of a refusal must not name the payload that was withheld above.
-        (call.notes.fetch, call.notes.generation) = (None, None);
+        call.notes.generation = None;
         let view = self.core.view(call).await?;
         let revision = Header::read(&*view)?.revision;
         call.revision = Some(revision);
@@ -74,7 +74,7 @@ impl SecretService {
         // The message must own its bytes, and tonic frees them without wiping. Moving them avoids a
         // second copy of the plaintext.
         let payload = std::mem::take(&mut *self.open(call, tenant, &stored).await?);
-        call.fetches(stored.0.uid, stored.0.generation);
+        call.notes.generation = Some(stored.0.generation);
         Ok(AccessResponse { secret: Some(stored.0.into_wire(self.core.region())), payload, revision: 0 })
     }
 

@@ -2,6 +2,7 @@
 
 use pi_audit::{Event, Head, Resource};
 use pi_node::config::Config;
+use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::dry_runs_client::DryRunsClient;
 use pi_proto::admin::v1::{RemoveNodeRequest, Role, TransferLeaderRequest};
 use pi_proto::audit_rows::{Findings, ROWS_MAX};
@@ -11,9 +12,11 @@ use pi_proto::secrets::v1::audit_client::AuditClient;
 use pi_proto::secrets::v1::audit_gap::Cause;
 use pi_proto::secrets::v1::history_client::HistoryClient;
 use pi_proto::secrets::v1::{
-    AccessRequest, CreateRequest, ListAuditRowsRequest, ListAuditRowsResponse, UpdateRequest,
+    AccessRequest, CreateRequest, ListAuditRowsRequest, ListAuditRowsResponse, ListTenantAuditRowsRequest,
+    UpdateRequest,
 };
 use pi_runtime::time::now_ms;
+use pi_types::limits::FEED_EVENTS_PER_TENANT_MAX;
 use prost::Message as _;
 use tonic::{Code, Request, Status};
 
@@ -57,6 +60,33 @@ async fn rows(node: &Harness, records: u64) -> Vec<String> {
     rows
 }
 
+/// Searches all pages as `auditor`. Returns the rows as sorted texts.
+async fn tenant_rows(
+    node: &Harness,
+    auditor: &Holder,
+    request: ListTenantAuditRowsRequest,
+) -> Result<Vec<String>, Status> {
+    let mut request = ListTenantAuditRowsRequest { region: REGION.into(), ..request };
+    let (mut client, mut findings) = (AuditClient::new(node.channel.clone()), Findings::default());
+    loop {
+        let page = client.list_tenant_audit_rows(auditor.sign(request.clone())).await?.into_inner();
+        request.page_token = page.next_page_token.clone();
+        findings.add_page(page);
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+
+    let mut rows = Vec::from_iter(findings.into_page().rows.into_iter().map(|row| {
+        let it = row.event.unwrap();
+        assert!(it.principal != "<operator>" || it.access_key_id.is_empty(), "{it:?}");
+        let name = if it.is_secret_unknown { "?" } else { &it.name };
+        format!("{} {} {}/{name} {}x", it.principal, it.action, it.namespace, row.count)
+    }));
+    rows.sort();
+    Ok(rows)
+}
+
 fn gaps(page: &ListAuditRowsResponse) -> Vec<(Cause, u64)> {
     page.gaps.iter().map(|gap| (gap.cause(), gap.node_id)).collect()
 }
@@ -87,6 +117,81 @@ async fn no_record_of_another_tenant_namespace_or_pod_appears() {
         assert!(search(&node, of("db", now_ms() + 1)).await.rows.is_empty());
         assert!(outcomes(&node).iter().all(|[_, action, _]| action != "search_audit"));
     }
+}
+
+#[tokio::test]
+async fn an_auditor_finds_the_records_of_only_its_tenant_by_credential_secret_and_time() {
+    type Wanted = ListTenantAuditRowsRequest;
+    for node in [Harness::start().await, Harness::start_configured(clear_names).await] {
+        let auditor = stored(&node, &[Role::Auditor], None).await;
+        let reader = stored(&node, &[Role::Accessor], None).await;
+        let rows = async |request| tenant_rows(&node, &auditor, request).await.unwrap();
+
+        // Another tenant has a secret of the same name, and a request that names acme.
+        let stranger = Holder::new();
+        let grant = Grant::Tenant(tenant_grant("acme2", &[Role::Admin, Role::Manager]));
+        node.create_credential(stranger.create_request("ci", grant)).await.unwrap();
+        node.secrets().create(stranger.sign(create_request("db"))).await.unwrap();
+        let in_acme = Holder::new().ci_request(&[Role::Puller], None);
+        node.credentials().create_credential(stranger.sign(in_acme)).await.unwrap_err();
+
+        node.create("db").await.unwrap();
+        node.create_with(CreateRequest { namespace: "prod".into(), ..create_request("db") }).await.unwrap();
+        node.secrets().access(reader.sign(access_request("db"))).await.unwrap();
+        let middle_ms = now_ms() + 1;
+        wait_for("let time pass", || async { now_ms() }, |now_ms| *now_ms >= middle_ms).await;
+        node.secrets().access(auditor.sign(access_request("db"))).await.unwrap_err();
+        wait_for_record(&node, ["tenant:acme/ci", "access_secret", "PERMISSION_DENIED"]).await;
+
+        let (created, read) = ("<operator> create_credential / 1x", "ci access_secret default/db 1x");
+        let [db, prod] = ["insecure create_secret default/db 1x", "insecure create_secret prod/db 1x"];
+        let early = rows(Wanted { until_ms: Some(middle_ms), ..Wanted::default() }).await;
+        assert_eq!(early, [created, created, read, db, prod]);
+        assert_eq!(rows(Wanted { since_ms: middle_ms, ..Wanted::default() }).await, [read]);
+        assert_eq!(rows(Wanted { credential: reader.id.to_string(), ..Wanted::default() }).await, [read]);
+        assert_eq!(rows(Wanted { credential: "acme:ci".into(), ..Wanted::default() }).await, [read, read]);
+        assert_eq!(rows(Wanted { name: "db".into(), ..Wanted::default() }).await, [read, read, db, prod]);
+        assert_eq!(rows(Wanted { namespace: "prod".into(), ..Wanted::default() }).await, [prod]);
+
+        for bad in [
+            Wanted { credential: "acme2:ci".into(), ..Wanted::default() },
+            Wanted { since_ms: 5, until_ms: Some(5), ..Wanted::default() },
+            Wanted { name: "db\"".into(), ..Wanted::default() },
+        ] {
+            assert_eq!(refusal(tenant_rows(&node, &auditor, bad).await).code, Code::InvalidArgument);
+        }
+        assert_eq!(
+            refusal(tenant_rows(&node, &reader, Wanted::default()).await).code,
+            Code::PermissionDenied
+        );
+    }
+}
+
+#[tokio::test]
+async fn records_of_former_secrets_are_named_while_the_region_knows_them_and_then_counted() {
+    let node = Harness::start().await;
+    let auditor = stored(&node, &[Role::Auditor], None).await;
+    let deletions = async || {
+        let request = ListTenantAuditRowsRequest { namespace: "default".into(), ..Default::default() };
+        let mut rows = tenant_rows(&node, &auditor, request).await.unwrap();
+        rows.retain(|row| row.contains("delete_secret"));
+        Vec::from_iter(rows.iter().map(|row| row.replace("insecure delete_secret ", "")))
+    };
+
+    for name in ["busy", "deleted", "purged1", "purged2"] {
+        node.create(name).await.unwrap();
+    }
+    node.delete("deleted").await;
+    let mut history = HistoryClient::new(node.channel.clone());
+    for name in ["purged1", "purged2"] {
+        history.delete_and_purge(tenant("acme", delete_request(name))).await.unwrap();
+    }
+    assert_eq!(deletions().await, ["default/deleted 1x", "default/purged1 1x", "default/purged2 1x"]);
+
+    for number in 0..FEED_EVENTS_PER_TENANT_MAX {
+        node.set_password("busy", &format!("password-{number}")).await;
+    }
+    assert_eq!(deletions().await, ["/? 2x", "default/deleted 1x"]);
 }
 
 #[tokio::test]

@@ -3,7 +3,6 @@
 use pi_proto::admin::v1::Role;
 use pi_proto::secrets::v1::readers_client::ReadersClient;
 use pi_proto::secrets::v1::{ListReadersRequest, ListReadersResponse};
-use pi_runtime::time::now_ms;
 use tonic::{Code, Request, Status};
 
 use crate::harness::*;
@@ -58,7 +57,7 @@ async fn each_credential_and_method_has_its_last_generation() {
 }
 
 #[tokio::test]
-async fn only_the_tenants_admin_sees_readers_also_after_a_delete() {
+async fn only_the_tenants_auditor_sees_readers_also_after_a_delete() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     node.access("db").await.unwrap();
@@ -76,23 +75,29 @@ async fn only_the_tenants_admin_sees_readers_also_after_a_delete() {
     }
 
     node.delete("db").await;
-    let deleted = list(&node, tenant("acme", of("db"))).await.unwrap();
+    let auditor = stored(&node, &[Role::Auditor], None).await;
+    let deleted = list(&node, auditor.sign(of("db"))).await.unwrap();
     assert_eq!((deleted.readers.len(), deleted.generation), (1, 0));
+    assert_ne!(deleted.readers[0].uid, deleted.uid);
     node.create("db").await.unwrap();
     let created = list(&node, tenant("acme", of("db"))).await.unwrap();
     assert_ne!(created.readers[0].uid, created.uid);
 }
 
 #[tokio::test]
-async fn a_restart_forgets_readers_and_says_so() {
+async fn readers_outlast_a_restart_and_since_leaves_out_earlier_ones() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     node.access("db").await.unwrap();
 
-    let before_ms = now_ms();
     let node = node.restart().await;
     let listed = retry("list the readers", || list(&node, tenant("acme", of("db")))).await;
-    assert!(listed.readers.is_empty() && listed.complete_since_ms >= before_ms, "{listed:?}");
+    let [reader] = &listed.readers[..] else { panic!("{listed:?}") };
+    assert!(reader.uid == listed.uid && listed.complete_since_ms <= reader.time_ms, "{listed:?}");
+
+    let since_ms = reader.time_ms + 1;
+    let later = list(&node, tenant("acme", ListReadersRequest { since_ms, ..of("db") })).await.unwrap();
+    assert_eq!((later.readers.len(), later.complete_since_ms), (0, since_ms));
 }
 
 #[tokio::test]

@@ -305,7 +305,7 @@ async fn a_page_token_is_refused_if_the_earlier_pages_may_lack_a_namespace() {
 async fn a_scope_excludes_the_roles_of_the_whole_tenant() {
     let node = Harness::start().await;
     let holder = stored(&node, MEMBER, limited(&["dev"])).await;
-    for role in [Role::Admin, Role::Manager] {
+    for role in [Role::Admin, Role::Auditor, Role::Manager] {
         let create = Holder::new().ci_request(&[role], limited(&["dev"]));
         assert_eq!(refusal(node.create_credential(create).await).code, Code::InvalidArgument);
 

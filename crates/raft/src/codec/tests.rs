@@ -91,8 +91,7 @@ fn access_key() -> impl Strategy<Value = AccessKeyId> {
 }
 
 fn roles() -> impl Strategy<Value = Roles> {
-    // Every set of roles. Each role is one of the low bits, and `Roles::ALL` lacks `Manager`.
-    (0..=Roles::ALL.with(Role::Manager).bits()).prop_map(|bits| Roles::from_bits(bits).unwrap())
+    (0..=Roles::BITS_MAX).prop_map(|bits| Roles::from_bits(bits).unwrap())
 }
 
 fn security_kind() -> impl Strategy<Value = CommandKind> {
@@ -593,10 +592,18 @@ fn commands_use_the_earliest_possible_format() {
     let set_roles = |role| CommandKind::SetCredentialRoles { access_key_id, roles: Roles::NONE.with(role) };
     assert_eq!(of(set_roles(Role::Accessor)), 2);
     assert_eq!(of(set_roles(Role::Puller)), 7);
-    let grant = Grant::Tenant { tenant: "acme".parse().unwrap(), roles: Roles::NONE.with(Role::Puller) };
-    let (public_key, principal) = (PublicKey::from_bytes([1; 32]), "ci".parse().unwrap());
-    let put = CommandKind::PutCredential(NewCredential { access_key_id, public_key, principal, grant });
-    assert_eq!(of(put), 7);
+    assert_eq!(of(set_roles(Role::Auditor)), 11);
+    let new = |role, expire_time_ms| {
+        let raw = pi_types::credential::RawRestrictions { expire_time_ms, ..Default::default() };
+        let grant = Grant::for_tenant("acme".parse().unwrap(), Roles::NONE.with(role), raw).unwrap();
+        let (public_key, principal) = (PublicKey::from_bytes([1; 32]), "ci".parse().unwrap());
+        NewCredential { access_key_id, public_key, principal, grant }
+    };
+    for (role, formats) in [(Role::Puller, [7, 8, 9]), (Role::Auditor, [11; 3])] {
+        let [plain, restricted] = [None, Some(1)].map(|end_ms| CommandKind::PutCredential(new(role, end_ms)));
+        let declared = CommandKind::ApplyCredential { credential: new(role, None), replace: false };
+        assert_eq!([of(plain), of(restricted), of(declared)], formats);
+    }
 }
 
 /// The bytes come from a release without a pod quota, which wrote no field for a quota of 0.

@@ -6,7 +6,7 @@
 use pi_types::{Namespace, SecretName, SeedId, TenantId};
 
 use super::{ListQuery, ObjectPath, Usage, list_range, read_tenant};
-use crate::keys::{SECRETS, secret};
+use crate::keys::{SECRET_FEED, SECRETS, VERSIONS, secret};
 use crate::{Fatal, Read, SealedPayload, SecretMeta};
 
 /// The full name of a secret.
@@ -52,6 +52,27 @@ pub fn list(state: &dyn Read, query: &ListQuery<'_>) -> Result<(Vec<SecretMeta>,
         let secret = secret::decode_meta(key, value)?;
         Ok(query.selector.matches(&secret.labels).then_some(secret))
     })
+}
+
+/// The names of a tenant's secrets, and of the former ones that its history or its change feed
+/// still has. Reads at most `limit` from each of the three, and can return a name more than once.
+pub fn known_names(
+    state: &dyn Read,
+    tenant: &TenantId,
+    limit: usize,
+) -> Result<Vec<(Namespace, SecretName)>, Fatal> {
+    let without_tenant = |(_, namespace, name): (TenantId, Namespace, SecretName)| Some((namespace, name));
+    let present = SECRETS
+        .under(tenant, None)
+        .take(state, limit, |key, _| SECRETS.decode_key(key).map(without_tenant))?;
+    let kept = VERSIONS
+        .under(tenant, None)
+        .take(state, limit, |key, _| VERSIONS.decode_key(key).map(without_tenant))?;
+    let changed = SECRET_FEED.under(tenant).take(state, limit, |key, value| {
+        let SecretMeta { namespace, name, .. } = SECRET_FEED.decode(key, value)?.meta.into_owned();
+        Ok(Some((namespace, name)))
+    })?;
+    Ok(present.into_iter().chain(kept).chain(changed).collect())
 }
 
 /// How many secrets a tenant has, and may have. An unknown tenant has the default quota.

@@ -6,10 +6,9 @@ use openraft::network::RPCTypes;
 use pi_net::dns;
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
-use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::types::{Member, NodeId, StoreId};
 
-use super::service::{AuditSearch, ReportedHead, SecretPath, StatusDetail};
+use super::service::{AuditSearch, ReportedHead, StatusDetail};
 use crate::channel::Purpose;
 use crate::network::Network;
 use crate::peer::{NoAnswer, Peer, with_causes};
@@ -164,42 +163,31 @@ impl Network {
         Ok(())
     }
 
-    /// Asks a peer who fetched a secret from it.
-    pub async fn readers(
-        &self,
-        target: NodeId,
-        member: &Member,
-        secret: &SecretPath,
-        limit: Duration,
-    ) -> Result<ListReadersResponse, PeerError> {
-        let peer = self.peer(target, member, Purpose::Append);
-        let request = pb::GetReadersRequest {
-            peer: Some(peer.header()),
-            tenant: secret.tenant.to_string(),
-            namespace: secret.namespace.to_string(),
-            name: secret.name.to_string(),
-        };
-        Ok(peer.call(limit, async |mut client| client.get_readers(request).await).await?)
-    }
-
     /// Asks a peer for one page of its audit trail.
     pub async fn search_audit(
         &self,
         target: NodeId,
         member: &Member,
-        AuditSearch { secret, since_ms, from, limit }: &AuditSearch,
+        AuditSearch { filter, from, limit }: &AuditSearch,
     ) -> Result<pb::SearchAuditResponse, PeerError> {
         let peer = self.peer(target, member, Purpose::AuditSearch);
         let request = pb::SearchAuditRequest {
             peer: Some(peer.header()),
-            tenant: secret.tenant.to_string(),
-            namespace: secret.namespace.to_string(),
-            name: secret.name.to_string(),
-            since_ms: *since_ms,
+            tenant: filter.tenant.to_string(),
+            namespace: filter.namespace.as_ref().map(ToString::to_string).unwrap_or_default(),
+            name: filter.name.as_ref().map(ToString::to_string).unwrap_or_default(),
+            credential: filter.credential.as_ref().map(ToString::to_string).unwrap_or_default(),
+            since_ms: filter.since_ms,
+            until_ms: filter.until_ms,
             from: Some(*from),
             timeout_ms: pi_runtime::time::millis(*limit),
         };
-        Ok(peer.call(*limit, async |mut client| client.search_audit(request).await).await?)
+
+        // Rolling upgrade from 0.15.0: its nodes have only `SearchAudit`, and ignore new fields.
+        if filter.secret().is_some() && filter.credential.is_none() && filter.until_ms.is_none() {
+            return Ok(peer.call(*limit, async |mut client| client.search_audit(request).await).await?);
+        }
+        Ok(peer.call(*limit, async |mut client| client.search_tenant_audit(request).await).await?)
     }
 
     /// Reports the number and hash of the last record in this node's audit trail to the leader.

@@ -1,14 +1,14 @@
 //! Answers the operational requests of peers. `routes.rs` has already checked the sender.
 
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
-use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::types::NodeId;
-use pi_types::{Invalid, Namespace, SecretName, TenantId};
+use pi_types::{Invalid, Namespace, PrincipalName, SecretName, TenantId};
 use tokio::sync::mpsc;
 
 use crate::error::Error;
@@ -49,9 +49,6 @@ pub trait OperationsHandler: Send + Sync + 'static {
     /// Puts the node back into service.
     fn undrain(&self);
 
-    /// The callers that fetched a secret from this node.
-    fn readers(&self, secret: &SecretPath) -> ListReadersResponse;
-
     /// Searches one page of this node's audit trail. Dropping the future stops the search.
     fn search_audit(&self, search: AuditSearch) -> BoxFuture<'_, pb::SearchAuditResponse>;
 
@@ -72,24 +69,47 @@ fn detail_of(is_brief: bool) -> StatusDetail {
     if is_brief { StatusDetail::Brief } else { StatusDetail::Full }
 }
 
-/// The full name of a secret in a region.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SecretPath {
-    /// The owner.
+/// Selects records of a tenant, as `pi.secrets.v1.ListTenantAuditRowsRequest` describes.
+#[derive(Clone, Debug)]
+pub struct AuditFilter {
+    /// The owner of the records.
     pub tenant: TenantId,
-    /// The secret's namespace.
-    pub namespace: Namespace,
-    /// The secret's name.
-    pub name: SecretName,
+    /// The namespace of the records' secrets.
+    pub namespace: Option<Namespace>,
+    /// The name of the records' secrets.
+    pub name: Option<SecretName>,
+    /// The caller's name or access key.
+    pub credential: Option<PrincipalName>,
+    /// Earlier records are left out. In milliseconds since the Unix epoch.
+    pub since_ms: i64,
+    /// Records from this time on are left out.
+    pub until_ms: Option<i64>,
+}
+
+impl AuditFilter {
+    /// Selects the records of one secret.
+    pub fn of_secret(tenant: TenantId, namespace: Namespace, name: SecretName, since_ms: i64) -> Self {
+        Self {
+            tenant,
+            namespace: Some(namespace),
+            name: Some(name),
+            credential: None,
+            since_ms,
+            until_ms: None,
+        }
+    }
+
+    /// The namespace and the name, if the filter selects only one secret.
+    pub fn secret(&self) -> Option<(&str, &str)> {
+        Some((self.namespace.as_ref()?.as_str(), self.name.as_ref()?.as_str()))
+    }
 }
 
 /// One page of a search in one node's audit trail.
 #[derive(Clone, Debug)]
 pub struct AuditSearch {
-    /// The secret whose records are wanted.
-    pub secret: SecretPath,
-    /// Earlier records are left out. In milliseconds since the Unix epoch.
-    pub since_ms: i64,
+    /// The records that are wanted.
+    pub filter: AuditFilter,
     /// Where the previous page has ended.
     pub from: pb::AuditPosition,
     /// How long the sender waits for the answer.
@@ -155,25 +175,19 @@ impl Operations {
         Ok(pb::DrainResponse {})
     }
 
-    pub(crate) fn readers(
-        &self,
-        node: &LocalNode,
-        from: NodeId,
-        request: &pb::GetReadersRequest,
-    ) -> Result<ListReadersResponse, Error> {
-        let secret = secret_for_member(node, from, [&request.tenant, &request.namespace, &request.name])?;
-        Ok(self.handler.readers(&secret))
-    }
-
+    /// Only members may ask, because the answer is a tenant's data.
     pub(crate) async fn search_audit(
         &self,
         node: &LocalNode,
         from: NodeId,
         request: &pb::SearchAuditRequest,
     ) -> Result<pb::SearchAuditResponse, Error> {
+        if node.store_of_member(from).is_none() {
+            return Err(Error::WrongPeer(format!("node {from} is not a member of this region")));
+        }
         let search = AuditSearch {
-            secret: secret_for_member(node, from, [&request.tenant, &request.namespace, &request.name])?,
-            since_ms: request.since_ms,
+            filter: filter_of(request)
+                .map_err(|invalid| Error::malformed("audit search", invalid.to_string()))?,
             from: request.from.unwrap_or_default(),
             limit: Duration::from_millis(request.timeout_ms),
         };
@@ -197,19 +211,17 @@ impl Operations {
     }
 }
 
-/// The secret that a peer asks about. Only members may ask, because the answer is a tenant's data.
-fn secret_for_member(
-    node: &LocalNode,
-    from: NodeId,
-    [tenant, namespace, name]: [&str; 3],
-) -> Result<SecretPath, Error> {
-    if node.store_of_member(from).is_none() {
-        return Err(Error::WrongPeer(format!("node {from} is not a member of this region")));
+fn filter_of(request: &pb::SearchAuditRequest) -> Result<AuditFilter, Invalid> {
+    fn optional<T: FromStr<Err = Invalid>>(text: &str) -> Result<Option<T>, Invalid> {
+        (!text.is_empty()).then(|| text.parse()).transpose()
     }
-    let malformed = |invalid: Invalid| Error::malformed("request about a secret", invalid.to_string());
-    Ok(SecretPath {
-        tenant: tenant.parse().map_err(malformed)?,
-        namespace: namespace.parse().map_err(malformed)?,
-        name: name.parse().map_err(malformed)?,
+
+    Ok(AuditFilter {
+        tenant: request.tenant.parse()?,
+        namespace: optional(&request.namespace)?,
+        name: optional(&request.name)?,
+        credential: optional(&request.credential)?,
+        since_ms: request.since_ms,
+        until_ms: request.until_ms,
     })
 }

@@ -7,7 +7,7 @@ use pi_net::Security;
 use pi_proto::raft::v1 as pb;
 use pi_proto::{reason, status};
 use pi_raft::{Options, Threads};
-use pi_transport::{Network, OperationsHandler, ReportedHead, SecretPath, StatusDetail};
+use pi_transport::{AuditFilter, AuditSearch, Network, OperationsHandler, ReportedHead, StatusDetail};
 use prost::Message;
 use tonic::Status;
 use tonic::service::Routes;
@@ -100,19 +100,20 @@ async fn a_node_forwards_the_status_of_members_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_members_get_the_readers_of_a_secret() {
+async fn only_members_search_the_audit_trail() {
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let member = member(&group.nodes[&1].address);
-    let secret = SecretPath {
-        tenant: "acme".parse().unwrap(),
-        namespace: Default::default(),
-        name: "db".parse().unwrap(),
-    };
+    let of_secret =
+        AuditFilter::of_secret("acme".parse().unwrap(), Default::default(), "db".parse().unwrap(), 0);
+    let from = pb::AuditPosition { offset: 7, ..Default::default() };
 
-    let refused = network(4).readers(1, &member, &secret, LIMIT).await.unwrap_err();
-    assert_eq!(refused.reason.as_deref(), Some(reason::WRONG_PEER));
-    assert_eq!(network(2).readers(1, &member, &secret, LIMIT).await.unwrap().uid, "db");
+    for filter in [AuditFilter { name: None, ..of_secret.clone() }, of_secret] {
+        let search = AuditSearch { filter, from, limit: LIMIT };
+        let refused = network(4).search_audit(1, &member, &search).await.unwrap_err();
+        assert_eq!(refused.reason.as_deref(), Some(reason::WRONG_PEER));
+        assert_eq!(network(2).search_audit(1, &member, &search).await.unwrap().next, Some(from));
+    }
     group.stop().await;
 }
 

@@ -59,6 +59,7 @@ fn callers() -> Vec<(&'static str, Caller)> {
         ("read", only(Role::MetadataReader)),
         ("access", only(Role::Accessor)),
         ("pull", only(Role::Puller)),
+        ("audit", only(Role::Auditor)),
         ("manage", only(Role::Manager)),
         ("kubelet", kubelet("m1", "here")),
         ("kubelet2", kubelet("m2", "here")),
@@ -184,7 +185,7 @@ fn decisions_match_the_golden_table() {
 #[test]
 fn a_set_of_roles_allows_what_its_roles_allow_and_nothing_more() {
     let names = Names::new();
-    for bits in 0..=Roles::ALL.with(Role::Manager).bits() {
+    for bits in 0..=Roles::BITS_MAX {
         let roles = Roles::from_bits(bits).unwrap();
         for action in Action::ALL {
             for (_, resource) in names.resources() {

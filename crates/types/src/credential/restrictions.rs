@@ -130,10 +130,11 @@ impl Restrictions {
         let refuse = |reason| Err(Invalid::new("roles", reason));
         let manages = roles.contains(Role::Manager);
 
-        if self.scope != Scope::All && (manages || roles.contains(Role::Admin)) {
+        if self.scope != Scope::All && (manages || roles.allow(Role::Auditor)) {
             return refuse(
-                "if a credential is limited to namespaces, it cannot have the role \"admin\" or \"manage\". \
-                 Both roles apply to the whole tenant. Use \"write,read,access\" instead",
+                "if a credential is limited to namespaces, it cannot have the role \"admin\", \"audit\" or \
+                 \"manage\". These roles apply to the whole tenant. Remove the limit, or use \"write,read,access\" \
+                 instead",
             );
         }
         // The state machine never sees a token, so it could not check the namespace of a write.
@@ -345,10 +346,10 @@ mod tests {
     fn roles_that_would_undo_a_restriction_are_refused() {
         let expiring = RawRestrictions { expire_time_ms: Some(7), ..Default::default() };
         for (raw, allowed) in [
-            (expiring, "admin write read access pull manage"),
+            (expiring, "admin write read access pull audit manage"),
             (namespaces(&["dev"]), "write read access pull"),
             (of_token(), "read access pull"),
-            (claim("sub", "x"), "admin write read access pull"),
+            (claim("sub", "x"), "admin write read access pull audit"),
         ] {
             let valid = Restrictions::try_from(raw).unwrap();
             let roles =

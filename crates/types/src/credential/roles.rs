@@ -10,7 +10,7 @@ use minicbor::{Decode, Decoder, Encode, decode};
 /// One permission of a tenant's credential. Its value is its stored bit: never change or reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Includes the next four roles, and lists the tenant's credentials. Text: `admin`.
+    /// Includes all other roles but [`Self::Manager`]. Text: `admin`.
     Admin = 1,
     /// Creates, updates and deletes. Text: `write`.
     Writer = 2,
@@ -23,12 +23,21 @@ pub enum Role {
     /// Manages the tenant's credentials, within its own rights. No role includes it, and only an
     /// operator grants it. Text: `manage`.
     Manager = 32,
+    /// Searches the tenant's audit trail and lists its credentials. Text: `audit`.
+    Auditor = 64,
 }
 
 impl Role {
     /// All roles, in the order in which they are written.
-    pub const ALL: [Self; 6] =
-        [Self::Admin, Self::Writer, Self::MetadataReader, Self::Accessor, Self::Puller, Self::Manager];
+    pub const ALL: [Self; 7] = [
+        Self::Admin,
+        Self::Writer,
+        Self::MetadataReader,
+        Self::Accessor,
+        Self::Puller,
+        Self::Auditor,
+        Self::Manager,
+    ];
 
     /// The text form.
     pub const fn as_str(self) -> &'static str {
@@ -38,6 +47,7 @@ impl Role {
             Self::MetadataReader => "read",
             Self::Accessor => "access",
             Self::Puller => "pull",
+            Self::Auditor => "audit",
             Self::Manager => "manage",
         }
     }
@@ -52,7 +62,7 @@ pub struct Roles(#[n(0)] u8);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "roles must be a comma-separated list without duplicates. The valid roles are \"admin\", \"write\", \
-     \"read\", \"access\", \"pull\" and \"manage\""
+     \"read\", \"access\", \"pull\", \"audit\" and \"manage\""
 )]
 pub struct InvalidRoles;
 
@@ -62,6 +72,8 @@ impl Roles {
     /// Full access to secrets and pods. Unlike [`Role::ALL`], it lacks [`Role::Manager`], which
     /// manages credentials and must be granted by name.
     pub const ALL: Self = Self(0b1_1111);
+    /// The greatest value of [`Self::bits`]. Each lower one is a set of roles too.
+    pub const BITS_MAX: u8 = 0b111_1111;
 
     /// Whether the set has exactly this role, ignoring roles that include it.
     pub const fn contains(self, role: Role) -> bool {
@@ -94,7 +106,7 @@ impl Roles {
     /// The inverse of [`Self::bits`]. Returns `None` for an unknown bit, so that a newer version's
     /// role is not silently dropped.
     pub const fn from_bits(bits: u8) -> Option<Self> {
-        if bits & !Self::ALL.with(Role::Manager).0 == 0 { Some(Self(bits)) } else { None }
+        if bits <= Self::BITS_MAX { Some(Self(bits)) } else { None }
     }
 }
 
@@ -142,13 +154,13 @@ mod tests {
 
     #[test]
     fn roles_round_trip_through_bits_and_unless_empty_through_text() {
-        for bits in 0..=0b11_1111 {
+        for bits in 0..=Roles::BITS_MAX {
             let roles = Roles::from_bits(bits).unwrap();
             assert_eq!(Roles::from_bits(roles.bits()), Some(roles));
             let read = roles.to_string().parse::<Roles>();
             assert_eq!(read, if bits == 0 { Err(InvalidRoles) } else { Ok(roles) }, "{roles}");
         }
-        assert_eq!(Role::ALL.into_iter().collect::<Roles>(), Roles::ALL.with(Role::Manager));
+        assert_eq!(Role::ALL.into_iter().collect::<Roles>().bits(), Roles::BITS_MAX);
     }
 
     #[test]
@@ -156,7 +168,15 @@ mod tests {
         let bits = Role::ALL.map(|role| (role.as_str(), Roles::NONE.with(role).bits()));
         assert_eq!(
             bits,
-            [("admin", 1), ("write", 2), ("read", 4), ("access", 8), ("pull", 16), ("manage", 32)]
+            [
+                ("admin", 1),
+                ("write", 2),
+                ("read", 4),
+                ("access", 8),
+                ("pull", 16),
+                ("audit", 64),
+                ("manage", 32)
+            ]
         );
     }
 
@@ -165,7 +185,7 @@ mod tests {
         for text in ["", "none", "Admin", "admin,", ",admin", "admin,admin", "admin, write", "owner"] {
             assert_eq!(text.parse::<Roles>(), Err(InvalidRoles), "{text}");
         }
-        for bits in 64..=255 {
+        for bits in 128..=255 {
             assert_eq!(Roles::from_bits(bits), None);
         }
     }

@@ -36,15 +36,14 @@ fn a_tenant_at_its_own_bound_takes_nothing_from_another() {
 }
 
 #[test]
-fn the_place_that_was_renewed_longest_ago_is_taken_first() {
+fn the_oldest_place_is_taken_first() {
     let (dev, bounds) = (holder("acme", "dev"), Bounds::for_table(3));
     let mut shares = Shares::default();
-    let [first, second, _] = ["a", "b", "c"].map(|item| shares.insert(&dev, item));
-    shares.renew(&dev, first, "d").unwrap();
+    let [first, ..] = ["a", "b", "c"].map(|item| shares.insert(&dev, item));
 
-    assert_eq!(shares.make_room(&holder("zeta", "dev"), bounds), Room::Taken("b", Reached::Table));
-    assert_eq!(shares.remove(&dev, second), None);
-    assert_eq!(shares.into_items().collect::<Vec<_>>(), ["c", "d"]);
+    assert_eq!(shares.make_room(&holder("zeta", "dev"), bounds), Room::Taken("a", Reached::Table));
+    assert_eq!(shares.remove(&dev, first), None);
+    assert_eq!(shares.into_items().collect::<Vec<_>>(), ["b", "c"]);
 }
 
 #[test]
@@ -103,15 +102,6 @@ fn a_callers_changes_have_their_own_share_within_its_tenant() {
     for (holder, item) in [(&reads, "a"), (&changes, "b"), (&reads, "c")] {
         shares.insert(holder, item);
     }
-    assert_eq!(shares.items(&reads).copied().collect::<String>(), "ac");
+    assert_eq!(shares.entries_of(&reads), 2);
     assert_eq!((shares.entries_of(&changes), shares.entries_of_group(&reads.group)), (1, 3));
-}
-
-#[test]
-fn a_renewed_entry_is_removed_by_its_new_ticket() {
-    let (dev, mut shares) = (holder("acme", "dev"), Shares::default());
-    let old = shares.insert(&dev, "a");
-    let new = shares.renew(&dev, old, "b").unwrap();
-    assert_eq!((shares.remove(&dev, old), shares.remove(&dev, new)), (None, Some("b")));
-    assert_eq!(shares.largest(), None);
 }

@@ -1,7 +1,7 @@
 //! The case `audit`: the cost of `pi secret audit` on a large trail, and its effect on pulls.
 //!
 //! The leader's trail gets `--trail-mb` of generated records. Nearly all are about one busy secret,
-//! and a few about a rarely read one.
+//! and a few about a rarely read one. Another tenant pulls.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -116,14 +116,16 @@ impl Prepared {
         // The first run fills the page cache.
         timed(&mut grep).await?;
         let (grep_s, _) = timed(&mut grep).await?;
-        let rare_s = self.search(&self.rare).await?;
-        let busy_s = self.search(&self.busy).await?;
+        let rare_s = self.search(self.rare.name, self.rare.records).await?;
+        let busy_s = self.search(self.busy.name, self.busy.records).await?;
+        let search_tenant = async || self.search("-A", self.rare.records + self.busy.records).await;
+        let tenant_s = search_tenant().await?;
 
         let alone = self.pull(window(run), run).await?;
         let window = window(run);
         let searches = async {
             while Instant::now() < window.end {
-                self.search(&self.busy).await?;
+                search_tenant().await?;
             }
             Ok(())
         };
@@ -135,6 +137,7 @@ impl Prepared {
         round.add("rarely read secret, s", rare_s);
         round.add("rarely read secret, relative to `grep -c`", rare_s / grep_s);
         round.add("every record matches, MB/s", megabytes / busy_s);
+        round.add("whole tenant, s", tenant_s);
         round.add("node's extra memory, MB", peak_mb - self.usual_mb);
         for (load, pulls) in [("without a search", &alone), ("during searches", &beside)] {
             round.add(format!("failed pulls {load}"), pulls.failed() as f64);
@@ -146,16 +149,17 @@ impl Prepared {
         Ok(round)
     }
 
-    /// Runs `pi secret audit`, checks that it counts every record, and returns its seconds.
-    async fn search(&self, secret: &Secret) -> Result<f64> {
+    /// Runs `pi secret audit`, checks that it counts every access, and returns its seconds.
+    async fn search(&self, wanted: &str, accesses: u64) -> Result<f64> {
         let mut pi = Command::new(self.programs.join("pi"));
         pi.env("PI_CONFIG", self.cluster.spec().dir.join("config"));
-        let (seconds, output) = timed(pi.args(["secret", "audit", secret.name, "-o", "json"])).await?;
+        let (seconds, output) = timed(pi.args(["secret", "audit", wanted, "-o", "json"])).await?;
 
         let result: serde_json::Value = serde_json::from_str(&output)?;
         let rows = result["regions"][0]["rows"].as_array().context("the result has no rows")?;
-        let found: u64 = rows.iter().filter_map(|row| row["count"].as_u64()).sum();
-        ensure!(found == secret.records, "the search found {found} of {} records", secret.records);
+        let rows = rows.iter().filter(|row| row["action"] == "access_image");
+        let found: u64 = rows.filter_map(|row| row["count"].as_u64()).sum();
+        ensure!(found == accesses, "the search found {found} of {accesses} records");
         Ok(seconds)
     }
 

@@ -115,7 +115,7 @@ fn take_roles(fields: &mut Fields, field: &str, wire: &[i32]) -> Option<Roles> {
     let mut roles = Roles::NONE;
     for number in wire {
         let Some(role) = Role::ALL.into_iter().find(|role| role_to_wire(*role) as i32 == *number) else {
-            fields.refuse(field, format!("Unsupported value: {number}"));
+            fields.refuse(field, format!("{}: {number}", pi_types::phrases::UNKNOWN_ROLE));
             return None;
         };
         if roles.contains(role) {
@@ -127,8 +127,8 @@ fn take_roles(fields: &mut Fields, field: &str, wire: &[i32]) -> Option<Roles> {
     if roles.is_empty() {
         fields.refuse(
             field,
-            "Required value: set at least one role (\"admin\", \"write\", \"read\", \"access\", \"pull\" \
-             or \"manage\")",
+            "Required value: set at least one role (\"admin\", \"write\", \"read\", \"access\", \"pull\", \
+             \"audit\" or \"manage\")",
         );
         return None;
     }
@@ -177,6 +177,7 @@ const fn role_to_wire(role: Role) -> wire::Role {
         Role::MetadataReader => wire::Role::MetadataReader,
         Role::Accessor => wire::Role::Accessor,
         Role::Puller => wire::Role::Puller,
+        Role::Auditor => wire::Role::Auditor,
         Role::Manager => wire::Role::Manager,
     }
 }

@@ -244,7 +244,7 @@ fn required() -> Vec<Case> {
         cases.push(Case::RoleGranted { role: name, command: "SetCredentialRoles" });
         cases.push(match role {
             Role::Admin | Role::Writer => Case::RoleWrote { role: name },
-            Role::MetadataReader | Role::Accessor | Role::Puller | Role::Manager => {
+            Role::MetadataReader | Role::Accessor | Role::Puller | Role::Auditor | Role::Manager => {
                 Case::RoleRefused { role: name }
             }
         });

@@ -434,6 +434,7 @@ impl View<'_> {
         let exists = |role: &Role| match role {
             Role::Puller => self.model.log_format >= SUMMARIES_AND_PULLERS,
             Role::Manager => self.model.log_format >= RESTRICTED_CREDENTIALS,
+            Role::Auditor => self.model.log_format >= pi_state::AUDITORS,
             _ => true,
         };
         Role::ALL.into_iter().filter(|role| roles.contains(*role)).filter(exists).collect()

@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures::future::BoxFuture;
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1::SearchAuditResponse;
-use pi_proto::secrets::v1::ListReadersResponse;
-use pi_transport::{AuditSearch, IncomingData, OperationsHandler, SecretPath, StatusDetail};
+use pi_transport::{AuditSearch, IncomingData, OperationsHandler, StatusDetail};
 
 #[derive(Default)]
 pub struct FakeHandler {
@@ -40,10 +39,6 @@ impl OperationsHandler for FakeHandler {
 
     fn undrain(&self) {
         self.drained.store(false, Relaxed);
-    }
-
-    fn readers(&self, secret: &SecretPath) -> ListReadersResponse {
-        ListReadersResponse { uid: secret.name.to_string(), ..ListReadersResponse::default() }
     }
 
     fn search_audit(&self, search: AuditSearch) -> BoxFuture<'_, SearchAuditResponse> {

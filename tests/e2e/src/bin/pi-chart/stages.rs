@@ -360,7 +360,7 @@ async fn read_the_audit_trails(site: &Site<'_>) -> Result<()> {
     site.run(&format!("{audit_on}{}", guide::block("Verify it", "$node verify")?)).await?;
 
     // The guide's loop fails if the last node has no such record.
-    let search = guide::block("Find out who read a secret", "audit_on")?;
+    let search = guide::block("Search as an operator", "audit_on")?;
     site.await_output(&format!("set +e\n{audit_on}{search}true"), "tenant:acme/").await.map(drop)
 }
 

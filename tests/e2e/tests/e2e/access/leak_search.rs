@@ -69,7 +69,7 @@ async fn an_admin_sees_both_addresses_of_a_key_and_the_deleter_after_all_nodes_r
         assert!(found.contains(&format!("builds {}", cluster.host(machine))), "{found:#?}");
     }
     assert_has(&admin.ok(&search).await.err, &["searched the audit trails of all nodes from 20"]);
-    assert_has(&erin.ends(&search, Exit::Error).await.err, &["cannot search the audit trail", "\"admin\""]);
+    assert_has(&erin.ends(&search, Exit::Error).await.err, &["cannot search the audit trail", "\"audit\""]);
 
     // Without node 1, the command prints the rest, and claims no time.
     cluster.stop(1);

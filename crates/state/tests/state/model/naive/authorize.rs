@@ -44,7 +44,7 @@ fn audience(kind: &CommandKind) -> Audience {
 fn may_write(role: Role) -> bool {
     match role {
         Role::Admin | Role::Writer => true,
-        Role::MetadataReader | Role::Accessor | Role::Puller | Role::Manager => false,
+        Role::MetadataReader | Role::Accessor | Role::Puller | Role::Auditor | Role::Manager => false,
     }
 }
 

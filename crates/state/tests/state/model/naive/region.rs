@@ -72,7 +72,8 @@ impl Model {
         let grant = match present.grant.clone() {
             Grant::Tenant { tenant, .. } => Grant::Tenant { tenant, roles },
             Grant::Restricted { tenant, restrictions, .. } => {
-                let covers_tenant = roles.contains(Role::Admin) || roles.contains(Role::Manager);
+                let covers_tenant =
+                    [Role::Admin, Role::Auditor, Role::Manager].into_iter().any(|it| roles.contains(it));
                 if covers_tenant && *restrictions.scope() != Scope::All {
                     return Err(invalid("roles", restrictions.check_roles(roles).unwrap_err().reason));
                 }

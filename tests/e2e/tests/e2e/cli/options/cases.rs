@@ -140,6 +140,7 @@ pub const VALUES: &[(&str, &str, &str)] = &[
     ("", "SELECTOR", "c=d"),
     ("", "ARG", "other"),
     ("", "AUDIENCE", "other"),
+    ("", "CREDENTIAL", "other"),
     ("", "DIRECTORY", "other"),
     ("", "EMAIL", "other"),
     ("", "HOST:PORT", "other"),

@@ -73,15 +73,17 @@ async fn after_a_leak_or_a_removal_no_rollback_brings_a_password_back() {
 }
 
 fn follow_leak(shell: &mut Shell) {
-    let [audit, preview, audit_other, disable, rotate, remove_file, purge, purge_other, list, purge_deleted] =
+    let [audit, disable, rotate, remove_file, purge, list, purge_other, purge_deleted] =
         blocks(&read("docs/leaked.md"));
 
     let found = shell.must_run(&audit);
     let thief = cells(&found).find(|row| row.contains(&"thief")).unwrap_or_else(|| panic!("{found}"));
-    assert_eq!([thief[0], thief[1], thief[4]], [EU, "access_secret", "127.0.0.1"]);
-    let previewed = shell.must_run(&preview);
-    for_each_updated(&previewed, &audit_other, shell);
-    shell.must_run(&format!("PI_CONFIG=~/manager.yaml {}", disable.replace("ACCESS_KEY", thief[3])));
+    assert_eq!(
+        [thief[0], thief[1], thief[2], thief[5]],
+        [EU, "access_secret", "default/regcred", "127.0.0.1"]
+    );
+    assert!(found.contains("ci/copy") && found.contains("team/old"), "{found}");
+    shell.must_run(&format!("PI_CONFIG=~/manager.yaml {}", disable.replace("ACCESS_KEY", thief[4])));
 
     let changed = shell.must_run(&rotate);
     shell.must_run(&remove_file);

@@ -58,7 +58,7 @@ done"#;
 /// The reader's credentials, which exist in both regions and so name no default region.
 const READER: &str = r#"
 pi credential create rotator --tenant acme --role read,access,write --output rotator.yaml
-pi credential create auditor --tenant acme --role admin --output auditor.yaml
+pi credential create auditor --tenant acme --role audit --output auditor.yaml
 export PI_CONFIG=~/rotator.yaml"#;
 
 /// Each function writes the logins with which `pull` runs Skopeo.

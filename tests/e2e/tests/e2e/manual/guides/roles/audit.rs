@@ -33,8 +33,13 @@ fn find_a_reader(site: &mut Site) {
     let puller = User(vec!["pull".to_owned()]);
     site.must_run(&puller, &format!("docker-credential-pi --region {US} get <<<registry.example.com"));
 
-    let [search, search_files] = blocks(PAGE, "Find out who read a secret");
-    assert_has(&site.follow(&search), &["reader-pull"]);
+    let [create_auditor, search] = blocks(PAGE, "Find out who read a secret");
+    site.follow(&create_auditor);
+    site.must_fail(&Anyone, &format!("pi --config auditor.yaml secret get regcred --reveal -r {US}"));
+    let search = search.with("2026-04-01", "2200-01-01").with("builds", "reader-pull");
+    assert_has(&site.follow(&search), &["reader-pull", "default/regcred", "PERMISSION_DENIED"]);
+
+    let [search_files] = blocks(PAGE, "Search as an operator");
     assert_has(&site.follow(&search_files), &[r#""principal":"tenant:acme/reader-pull""#]);
 }
 

@@ -110,15 +110,17 @@ fn let_alice_leave(site: &mut Site) {
     assert_disabled(site, "alice");
     assert_disabled(site, "terraform");
 
-    let hers = assert_finds(site, &search, &["deploy", "laptop"]);
+    let [deploy, laptop] = ["deploy", "laptop"].map(|holder| access_key(site, holder));
+    assert_has(&site.follow(&search), &[&deploy]);
+    assert_has(&site.follow(&search.with("acme:alice", "acme:terraform")), &[&laptop]);
 
     // The search for Dana finds an operator, and is repeated for that one.
-    let search = search.with("tenant:acme/alice|tenant:acme/terraform", "operator:dana");
+    let [search] = blocks(PAGE, "If the person was an operator");
     assert_finds(site, &search, &["desktop"]);
     let danas = assert_finds(site, &search.with("operator:dana", "operator:desktop"), &["debug"]);
     site.must_run(&Operator, "pi credential disable dana desktop");
 
-    site.follow(&disable_found.with("ACCESS_KEY", &format!("{hers} {danas}")));
+    site.follow(&disable_found.with("ACCESS_KEY", &format!("{deploy} {laptop} {danas}")));
     for holder in ["deploy", "laptop", "debug"] {
         assert_disabled(site, holder);
     }
