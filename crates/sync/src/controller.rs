@@ -1,4 +1,4 @@
-//! Queues each Kubernetes object that a change in Pi or in Kubernetes affects, for `reconcile`.
+//! Queues each Kubernetes object that a change in Pi or in Kubernetes affects, for `work`.
 //!
 //! `observe` keeps `cache` equal to Kubernetes. `kube`'s `Controller` is not used: it needs an
 //! object for each unit of work, and a *copy* (the Secret for a secret in Pi) may not exist yet.
@@ -10,6 +10,7 @@ mod later;
 mod observe;
 mod queue;
 mod reconcile;
+mod work;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use self::cache::Cache;
 use self::events::Events;
+use self::former::Formers;
 use self::queue::{Key, Kind, Queue};
 use crate::Options;
 use crate::kubernetes::Cluster;
@@ -40,6 +42,7 @@ pub(crate) struct Controller<'a> {
     identity: RefCell<Option<Rc<Identity>>>,
     /// False until the sync has asked for its identity. It writes nothing before that.
     has_asked_identity: Cell<bool>,
+    formers: RefCell<Formers>,
     cache: RefCell<Cache>,
     payloads: RefCell<Payloads>,
     queue: Queue,
@@ -57,7 +60,7 @@ impl<'a> Controller<'a> {
         let selector =
             options.selector.as_ref().filter(|selector| !selector.is_everything()).map(ToString::to_string);
         let (queue, requests) = Queue::new();
-        let (identity, has_asked_identity, cache, payloads, events) = Default::default();
+        let (identity, has_asked_identity, formers, cache, payloads, events) = Default::default();
         let this = Controller {
             options,
             selector,
@@ -67,6 +70,7 @@ impl<'a> Controller<'a> {
             report,
             identity,
             has_asked_identity,
+            formers,
             cache,
             payloads,
             queue,
@@ -79,6 +83,7 @@ impl<'a> Controller<'a> {
             regions.follow(&on_change),
             cluster.follow_credential(report),
             this.follow_identity(),
+            this.follow_doubts(),
             this.observe(),
             this.send_events(),
             this.queue.run(requests, work),
@@ -99,8 +104,10 @@ impl<'a> Controller<'a> {
         if self.is_cluster_wide() { "" } else { namespace }
     }
 
-    fn source_of<'n>(&'n self, namespace: &'n str) -> Option<PiNamespace<'n>> {
-        self.region.source(self.options.rules.source_of(namespace)?)
+    /// The sources of a Kubernetes namespace, in the order of its rules.
+    fn sources_of<'n>(&'n self, namespace: &'n str) -> Vec<PiNamespace<'n>> {
+        let sources = self.options.rules.sources_of(namespace);
+        sources.into_iter().filter_map(|source| self.region.source(source)).collect()
     }
 
     /// Queues the objects that a change in Pi affects.
@@ -109,19 +116,18 @@ impl<'a> Controller<'a> {
         // client keeps undoing them. A change in Pi is a valid reason for a write, so the count
         // starts over. Otherwise a quick series of updates would be blocked as such a conflict.
         self.queue.forget_writes();
+        self.enqueue_former_copies(changes);
         for namespace in self.known_namespaces() {
-            if matches!(changes, Changes::Unknown(_)) {
-                self.enqueue_former_copies(&namespace);
-            }
-            let Some(source) = self.options.rules.source_of(&namespace) else { continue };
-            match changes {
-                Changes::Unknown(scope) if [source, ALL_NAMESPACES].contains(scope) => {
-                    self.enqueue_namespace(&namespace);
+            for source in self.options.rules.sources_of(&namespace) {
+                match changes {
+                    Changes::Unknown(scope) if [source, ALL_NAMESPACES].contains(scope) => {
+                        self.enqueue_namespace(&namespace);
+                    }
+                    Changes::Secrets(names) if names.contains_key(source) => {
+                        self.enqueue_secrets(&namespace, &names[source]);
+                    }
+                    Changes::Unknown(_) | Changes::Secrets(_) => {}
                 }
-                Changes::Secrets(names) if names.contains_key(source) => {
-                    self.enqueue_secrets(&namespace, &names[source]);
-                }
-                Changes::Unknown(_) | Changes::Secrets(_) => {}
             }
         }
     }
@@ -138,8 +144,8 @@ impl<'a> Controller<'a> {
 
     /// Queues every object of a namespace.
     fn enqueue_namespace(&self, namespace: &str) {
-        let view = self.source_of(namespace).and_then(|source| source.latest());
-        let mut names = BTreeSet::from_iter(view.iter().flat_map(|view| view.secrets.keys().cloned()));
+        let views = Vec::from_iter(self.sources_of(namespace).iter().filter_map(PiNamespace::latest));
+        let mut names = BTreeSet::from_iter(views.iter().flat_map(|view| view.secrets.keys().cloned()));
         names.extend(self.cache.borrow().secrets.within(namespace).map(|(name, _)| name.clone()));
         names.extend(self.queue.pending_secrets(namespace));
         self.enqueue_secrets(namespace, &names);

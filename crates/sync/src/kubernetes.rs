@@ -199,16 +199,15 @@ impl Cluster {
         self.send(self.api::<Event>(namespace).create(&PostParams::default(), event)).await.map(drop)
     }
 
-    pub(crate) fn client(&self) -> Client {
+    fn client(&self) -> Client {
         self.connection.borrow().client.clone()
     }
 
-    /// The objects of one namespace, or of all if `namespace` is empty.
-    pub(crate) fn api<K>(&self, namespace: &str) -> Api<K>
+    fn api<K>(&self, namespace: &str) -> Api<K>
     where
         K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
     {
-        if namespace.is_empty() { Api::all(self.client()) } else { Api::namespaced(self.client(), namespace) }
+        scoped(self.client(), namespace)
     }
 
     async fn send<T>(&self, answer: impl Future<Output = kube::Result<T>>) -> Result<T, Fault> {
@@ -234,6 +233,14 @@ impl Cluster {
         self.reload.notify_one();
         Fault::Unreachable { server: self.connection.borrow().server.clone(), cause }
     }
+}
+
+/// The objects of one namespace, or of all if `namespace` is empty.
+pub(crate) fn scoped<K>(client: Client, namespace: &str) -> Api<K>
+where
+    K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
+{
+    if namespace.is_empty() { Api::all(client) } else { Api::namespaced(client, namespace) }
 }
 
 /// Kubernetes reads the JSON of an apply as YAML, which refuses some characters and takes others

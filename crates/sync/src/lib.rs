@@ -6,7 +6,9 @@
 //!
 //! A *secret* is in Pi, and a *Secret* in Kubernetes. A *copy* is a Secret that a sync has written,
 //! and its *original* is the secret that it came from. The *first region* of the sync's list has
-//! the originals. A copy can *borrow* a login from a *later region* (`plan/follow.rs`).
+//! the originals. A copy can *borrow* a login from a *later region* (`plan/follow.rs`). A copy's
+//! *source* is its original's namespace in Pi. A *former copy* is one that this sync wrote for a
+//! rule that it no longer has.
 //!
 //! - **Invariant:** only the first region creates, adopts and deletes copies, and decides their
 //!   metadata and their registries. A later region only replaces a login for the same registry.
@@ -14,18 +16,21 @@
 //!   the first region comes from a linearizable read that began after the object was last seen. It
 //!   borrows a login only for a change that is newer than the time that the copy records, and keeps
 //!   a borrowed login unless a region shows a reason to replace it. So no sync can undo the work of
-//!   another, however many run, and whichever regions each of them lists or reaches.
-//! - **Invariant:** a decision depends only on the regions and on the copy, so a restart changes no
-//!   login. The copy records regions and times, and never a password's hash.
-//! - **Invariant:** a Secret with the labels of another cluster, first region, tenant or namespace
-//!   is never changed. The exception is this sync's own copy for a rule that it no longer has,
-//!   which is deleted.
-//! - **Invariant:** a copy is deleted only if the Raft group that answers has or had its secret.
+//!   another with the same rules, however many run, and whichever regions each lists or reaches.
+//! - **Invariant:** a copy's logins depend only on the rules, the regions and the copy, so a
+//!   restart changes none. The copy records regions and times, and never a password's hash.
+//! - **Invariant:** a Secret with the labels of another cluster, first region or tenant is never
+//!   changed. Nor is one from a source that no rule copies there, unless it is a former copy.
+//! - **Invariant:** a copy is deleted, or changes its source, only if the Raft group that answers
+//!   has or had its secret, and never because its source cannot be read.
+//! - **Invariant:** a former copy stays while a rule that copies nothing holds it (`doubt.rs`), and
+//!   is deleted only after a delay. Neither applies once the sync sees its secret deleted in Pi.
 //! - **Invariant:** no output, metric or Event contains a payload, a token or a proxy's login.
 
 #![warn(unreachable_pub)]
 
 mod controller;
+mod doubt;
 mod fault;
 mod kubernetes;
 mod metrics;
@@ -57,7 +62,7 @@ pub use crate::rules::{InvalidRule, Rule, Rules};
 /// What to copy, and where to.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Which Kubernetes namespace gets the secrets of which namespace in Pi.
+    /// Which Kubernetes namespace gets the secrets of which namespaces in Pi.
     pub rules: Rules,
     /// If set, only namespaces with these labels get secrets.
     pub selector: Option<Selector>,
@@ -65,6 +70,8 @@ pub struct Options {
     pub service_accounts: Vec<SecretName>,
     /// How long those accounts keep the name of a deleted secret.
     pub keep_names_for: Duration,
+    /// How long a copy stays after it has lost its rule.
+    pub keep_former_for: Duration,
     /// Never delete a copy.
     pub keep: bool,
     /// Take over a pull secret that has the name of a secret in Pi and belongs to no sync.

@@ -1,15 +1,17 @@
-//! The values of `--namespaces`: which Kubernetes namespace gets the secrets of which one in Pi.
+//! The values of `--namespaces`: which Kubernetes namespace gets the secrets of which ones in Pi.
+//!
+//! A rule's *source* is in Pi, and its *target* in Kubernetes. `doubt` finds likely typos.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::str::FromStr;
 
 use pi_types::Namespace;
 
-use crate::Error;
 use crate::region::ALL_NAMESPACES;
 
 /// `NAME` or `FROM:TO`. In `NAME` and `TO`, a `*` stands for any characters.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rule {
     /// The namespace in Pi. If `None`, each matching Kubernetes namespace uses its own name in Pi.
     from: Option<Namespace>,
@@ -53,10 +55,29 @@ impl FromStr for Rule {
     }
 }
 
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.named_source() {
+            Some(from) if !self.keeps_name() => write!(f, "{from}:{}", self.to),
+            _ => f.write_str(&self.to),
+        }
+    }
+}
+
 impl Rule {
-    /// The name or pattern of the namespaces in Pi that this rule reads.
-    fn source(&self) -> &str {
-        self.from.as_ref().map_or(&self.to, Namespace::as_str)
+    /// `None` for a pattern alone, which has a source for each namespace that it matches.
+    pub(crate) fn named_source(&self) -> Option<&str> {
+        self.from.as_ref().map(Namespace::as_str)
+    }
+
+    /// The namespace in Pi that this rule copies into the Kubernetes namespace `namespace`.
+    pub(crate) fn source_for<'a>(&'a self, namespace: &'a str) -> &'a str {
+        self.named_source().unwrap_or(namespace)
+    }
+
+    /// Whether source and target have the same name, as with `prod` and `team-*`.
+    pub(crate) fn keeps_name(&self) -> bool {
+        self.named_source().is_none_or(|from| from == self.to)
     }
 
     fn is_pattern(&self) -> bool {
@@ -73,37 +94,40 @@ impl Rule {
     }
 }
 
-/// All rules. A name wins over a pattern, and an earlier pattern over a later one.
+/// All rules. Those with the same target add up. Among different targets, a name wins over a
+/// pattern, and an earlier pattern over a later one.
 #[derive(Debug, Clone)]
 pub struct Rules(Vec<Rule>);
 
 impl Rules {
-    /// Refuses a Kubernetes namespace or a pattern that is given twice.
-    pub fn new(mut rules: Vec<Rule>) -> Result<Rules, Error> {
-        for (at, rule) in rules.iter().enumerate() {
-            if let Some(other) = rules[..at].iter().find(|other| other.to == rule.to) {
-                return Err(Error::Usage(format!(
-                    "--namespaces: the Kubernetes namespace {} is listed twice, for the Pi namespaces {} and \
-                     {}. List it only once",
-                    rule.to,
-                    other.source(),
-                    rule.source()
-                )));
-            }
-        }
+    /// Takes the rules in the user's order.
+    #[must_use]
+    pub fn new(mut rules: Vec<Rule>) -> Rules {
         rules.sort_by_key(Rule::is_pattern);
-        Ok(Rules(rules))
+        Rules(rules)
     }
 
-    /// The namespace in Pi whose secrets a Kubernetes namespace gets.
-    pub(crate) fn source_of<'a>(&'a self, namespace: &'a str) -> Option<&'a str> {
-        let rule = self.0.iter().find(|rule| rule.matches(namespace))?;
-        Some(rule.from.as_ref().map_or(namespace, Namespace::as_str))
+    pub(crate) fn all(&self) -> &[Rule] {
+        &self.0
+    }
+
+    /// The rules that apply to a Kubernetes namespace, in their order.
+    pub(crate) fn applying_to(&self, namespace: &str) -> impl Iterator<Item = &Rule> {
+        let target = self.0.iter().find(|rule| rule.matches(namespace)).map(|rule| &rule.to);
+        self.0.iter().filter(move |rule| Some(&rule.to) == target)
+    }
+
+    /// The namespaces in Pi whose secrets a Kubernetes namespace gets. If several have a secret of
+    /// one name, the earlier one wins.
+    pub(crate) fn sources_of<'a>(&'a self, namespace: &'a str) -> Vec<&'a str> {
+        let mut seen = BTreeSet::new();
+        let sources = self.applying_to(namespace).map(|rule| rule.source_for(namespace));
+        sources.filter(|source| seen.insert(*source)).collect()
     }
 
     /// The namespaces to read in Pi. One may be [`ALL_NAMESPACES`].
     pub(crate) fn sources(&self) -> BTreeSet<&str> {
-        self.0.iter().map(|rule| rule.from.as_ref().map_or(ALL_NAMESPACES, Namespace::as_str)).collect()
+        self.0.iter().map(|rule| rule.named_source().unwrap_or(ALL_NAMESPACES)).collect()
     }
 
     /// The Kubernetes namespaces that are given by name.
@@ -120,29 +144,43 @@ impl Rules {
 mod tests {
     use super::*;
 
-    fn rules(text: &str) -> Result<Rules, Error> {
+    fn rules(text: &str) -> Rules {
         Rules::new(text.split(',').map(|rule| rule.parse().unwrap()).collect())
     }
 
     #[test]
     fn a_name_wins_over_a_pattern_and_an_earlier_pattern_over_a_later_one() {
-        let rules = rules("teams:team-*,shared:*,team-a,other:team-b").unwrap();
+        let rules = rules("teams:team-*,shared:*,team-a,other:team-b");
         for (namespace, source) in
             [("team-a", "team-a"), ("team-b", "other"), ("team-c", "teams"), ("prod", "shared")]
         {
-            assert_eq!(rules.source_of(namespace), Some(source));
+            assert_eq!(rules.sources_of(namespace), [source]);
         }
     }
 
     #[test]
     fn a_pattern_alone_maps_each_namespace_to_the_one_of_its_name() {
-        let rules = rules("team-*,shared:team-b,*-prod:*-prod").unwrap();
+        let rules = rules("team-*,shared:team-b,*-prod:*-prod");
         for (namespace, source) in
             [("team-a", Some("team-a")), ("team-b", Some("shared")), ("a-prod", Some("a-prod")), ("a", None)]
         {
-            assert_eq!(rules.source_of(namespace), source);
+            assert_eq!(rules.sources_of(namespace), source.as_slice());
         }
         assert_eq!(rules.sources(), [ALL_NAMESPACES, "shared"].into());
+    }
+
+    #[test]
+    fn only_rules_with_the_same_target_add_up() {
+        let rules = rules("team-*,*,web,shared:*,shared:team-*,base:web,team-b,base:web");
+        for (namespace, sources) in [
+            ("web", &["web", "base"][..]),
+            ("team-a", &["team-a", "shared"]),
+            ("team-b", &["team-b"]),
+            ("prod", &["prod", "shared"]),
+            ("shared", &["shared"]),
+        ] {
+            assert_eq!(rules.sources_of(namespace), sources);
+        }
     }
 
     #[test]
@@ -165,12 +203,9 @@ mod tests {
     }
 
     #[test]
-    fn invalid_and_repeated_rules_are_refused() {
+    fn invalid_rules_are_refused() {
         for wrong in ["", "a:", ":a", "a:b:c", "A", "A*", "*:a*", "a-*:b", "a:B*", "a:b?", "a:b.*"] {
             assert!(wrong.parse::<Rule>().is_err(), "{wrong}");
         }
-        assert!(rules("a:c,b:c").is_err());
-        assert!(rules("a:*,b:*").is_err());
-        assert!(rules("*,b:*").is_err());
     }
 }

@@ -12,9 +12,9 @@ imagePullPolicy: IfNotPresent
 # sync cannot wait for its own copy. Use a login that does not expire, not a cloud's token.
 imagePullSecrets: []
 
-# The rules of `pi sync --namespaces`, such as [prod, "shared:team-*"]. With a pattern or a selector,
-# the sync can read every Secret of the cluster. Without a rule, only the renewal jobs are installed.
-# With a pattern or a selector, a namespace that you take out of the rules loses its copies.
+# The rules of `pi sync --namespaces`, such as [prod, "team-*", "shared:team-*"]. Rules with the same
+# target add up. Without a rule, only the renewal jobs are installed. With a pattern or a selector,
+# the sync can read every Secret of the cluster, and deletes a removed rule's copies after 5 minutes.
 namespaces: []
 # With matchLabels, matchExpressions or both. A namespace that stops matching loses its copies.
 namespaceSelector: {}

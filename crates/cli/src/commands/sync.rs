@@ -24,7 +24,8 @@ pub(crate) struct SyncArgs {
     pub kubeconfig: Option<PathBuf>,
     /// Namespaces to sync, separated by commas. FROM:TO copies Pi namespace FROM to Kubernetes
     /// namespace TO, which may contain "*". A single NAME is used for both: "*" gives each
-    /// namespace the secrets of the Pi namespace with the same name
+    /// namespace the secrets of the Pi namespace with the same name. Rules with the same TO add up,
+    /// and the earlier one wins if both have a secret of one name
     #[arg(long, value_name = "NAME|FROM:TO", value_delimiter = ',', required = true)]
     pub namespaces: Vec<Rule>,
     /// Sync only to Kubernetes namespaces with these labels, such as team=web. If a namespace stops
@@ -39,6 +40,10 @@ pub(crate) struct SyncArgs {
     /// fails while an account names a missing Secret
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = duration::parse)]
     pub keep_names_for: Duration,
+    /// How long a copy stays after it has lost its rule. For tests: a rollout must fit into this
+    /// time, which must be shorter than the delay of the alert `PiSyncOutOfDate`
+    #[arg(long, hide = true, value_name = "DURATION", default_value = "5m", value_parser = duration::parse)]
+    pub keep_former_for: Duration,
     /// Keep the Kubernetes copy of a secret deleted from Pi
     #[arg(long)]
     pub keep: bool,
@@ -82,10 +87,11 @@ pub(crate) async fn sync(
         return Err(Failure::usage("-n cannot be used with `pi sync`").advise("Use --namespaces"));
     }
     let options = Options {
-        rules: Rules::new(args.namespaces.clone())?,
+        rules: Rules::new(args.namespaces.clone()),
         selector: args.namespace_selector.clone(),
         service_accounts: args.service_accounts.clone(),
         keep_names_for: args.keep_names_for,
+        keep_former_for: args.keep_former_for,
         keep: args.keep,
         adopt: args.adopt,
         monitor: args.monitor_listen,

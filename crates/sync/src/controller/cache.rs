@@ -41,14 +41,9 @@ impl Cache {
         result
     }
 
-    /// The namespaces in Pi whose copies were deleted from `namespace` for lack of a rule.
-    pub(super) fn former_sources(&self, namespace: &str) -> impl Iterator<Item = &String> {
-        self.facts.get(namespace).into_iter().flat_map(|facts| &facts.former_sources)
-    }
-
-    /// The namespaces that have pull secrets, or that had some which the sync remembers.
+    /// The namespaces that have pull secrets or accounts. One may occur several times.
     pub(super) fn namespaces(&self) -> impl Iterator<Item = &String> {
-        self.secrets.namespaces().chain(self.facts.keys())
+        self.secrets.namespaces().chain(self.accounts.values().flat_map(Table::namespaces))
     }
 
     pub(super) fn forget(&mut self, namespace: &str) {

@@ -1,19 +1,46 @@
-//! Finds the *former copies*: those that this sync wrote for a rule that it no longer has.
-//! `reconcile` deletes them, because their namespace must not keep a valid password.
+//! Finds the *former copies*: those that this sync wrote for a rule that it no longer has. Their
+//! namespace must not keep a valid password, but the rule may be missing by mistake. So this file
+//! also decides how long they stay.
 //!
 //! The sync has no storage, and another sync of the tenant may own a copy outside this one's rules.
 //! So a sync marks its copies with its [`Identity`], and deletes only copies with that mark. A sync
 //! with only named namespaces sets no mark: it cannot see a namespace that it no longer names.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Controller;
 use super::queue::{Key, Kind};
+use crate::doubt::Doubt;
 use crate::fault::delays;
-use crate::plan::{Identity, Observed};
+use crate::plan::Identity;
+use crate::region::{ALL_NAMESPACES, Changes};
 use crate::report::Subject;
+
+/// The interval between two searches for rules that copy nothing.
+const DOUBT_EVERY: Duration = Duration::from_secs(1);
+
+/// What decides the [`Fate`] of the former copies.
+#[derive(Default)]
+pub(super) struct Formers {
+    /// `None` while the namespaces or a source cannot be read.
+    doubts: Option<Vec<Doubt>>,
+    /// Each former copy, and since when no doubt has held it.
+    copies: BTreeMap<Key, Option<Instant>>,
+}
+
+/// What happens to a former copy. The texts have reason and remedy.
+pub(super) enum Fate {
+    /// The doubts are not known. The copy is queued again when they are.
+    Unknown,
+    Held(String),
+    /// It is deleted at this time. Until then, the old pod of a rollout may not know a new rule.
+    Delayed(String, Instant),
+    Due,
+}
 
 impl Controller<'_> {
     /// Finds out who this sync is. If its credential is replaced, it marks its copies again.
@@ -50,33 +77,123 @@ impl Controller<'_> {
         }
     }
 
-    /// The namespaces in Pi whose former copies concern an object: the Secret's own source, or for
-    /// an account the sources of the copies that were deleted from its namespace.
-    pub(super) fn former_sources(&self, Key { namespace, kind, name }: &Key) -> Vec<String> {
-        let cache = self.cache.borrow();
-        match kind {
-            Kind::Account => cache.former_sources(namespace).cloned().collect(),
-            Kind::Secret => {
-                let observed = cache.secrets.get(namespace, name);
-                Vec::from_iter(observed.and_then(|it| self.former_source(namespace, &it)))
+    /// Reports the rules that copy nothing, and queues the former copies if those rules change.
+    pub(super) async fn follow_doubts(&self) {
+        loop {
+            sleep(DOUBT_EVERY).await;
+            let doubts = self.find_doubts();
+            if doubts == self.formers.borrow().doubts {
+                continue;
             }
+
+            if let Some(doubts) = &doubts {
+                for rule in self.options.rules.all() {
+                    let doubt = doubts.iter().find(|doubt| doubt.rule == *rule);
+                    let subject = Subject { namespace: "--namespaces".to_owned(), what: rule.to_string() };
+                    self.report.advise(&subject, doubt.map(|it| it.warning(&self.region.owner.region)));
+                }
+            }
+            self.formers.borrow_mut().doubts = doubts;
+            self.enqueue_former_copies(&Changes::Unknown(ALL_NAMESPACES));
         }
     }
 
-    /// The namespace in Pi that a Secret came from, if the Secret is a former copy to be deleted.
-    fn former_source(&self, namespace: &str, observed: &Observed) -> Option<String> {
-        let source = self.identity.borrow().as_ref()?.source_of(&self.region.owner, namespace, observed)?;
-        let has_rule = self.options.rules.source_of(namespace) == Some(source);
-        (!has_rule && !self.options.keep).then(|| source.to_owned())
+    fn find_doubts(&self) -> Option<Vec<Doubt>> {
+        let (cache, rules) = (self.cache.borrow(), &self.options.rules);
+        let view = |source: &str| self.region.source(source)?.latest();
+        let is_read = cache.is_selection_current && rules.sources().into_iter().all(|it| view(it).is_some());
+        let has_secrets = |source: &str| view(source).is_some_and(|view| !view.secrets.is_empty());
+        is_read.then(|| Doubt::all(rules, &cache.selected, has_secrets))
     }
 
-    /// Queues the work on a namespace's former copies, which may have waited for any listing of Pi.
-    pub(super) fn enqueue_former_copies(&self, namespace: &str) {
-        let cache = self.cache.borrow();
-        let copies = cache.secrets_in(namespace).filter(|it| self.former_source(namespace, it).is_some());
-        let names = Vec::from_iter(copies.map(|it| &it.name));
-        if !names.is_empty() || cache.former_sources(namespace).next().is_some() {
-            self.enqueue_secrets(namespace, names);
+    /// The namespace in Pi that a Secret came from, if it is a former copy. Keeps track of those.
+    pub(super) fn former_source(&self, key: &Key) -> Option<String> {
+        let (identity, mut cache) = (self.identity.borrow(), self.cache.borrow_mut());
+        let observed = cache.secrets.get(&key.namespace, &key.name);
+        let source = identity.as_ref().zip(observed.as_ref()).and_then(|(identity, observed)| {
+            identity.source_of(&self.region.owner, &key.namespace, observed)
+        });
+        let has_rule = |source: &str| self.options.rules.sources_of(&key.namespace).contains(&source);
+
+        let copies = &mut self.formers.borrow_mut().copies;
+        let Some(source) = source.filter(|source| !has_rule(source) && !self.options.keep) else {
+            copies.remove(key);
+            return None;
+        };
+        copies.entry(key.clone()).or_default();
+
+        // The accounts must also lose the name if a user deletes a held copy.
+        if !self.options.service_accounts.is_empty() {
+            cache.with_facts(&key.namespace, |_, facts| facts.deleted.insert(key.name.clone()));
+        }
+        Some(source.to_owned())
+    }
+
+    /// The fate of a former copy from `source`.
+    pub(super) async fn fate(&self, key: &Key, source: &str) -> Fate {
+        if self.is_deleted_in_pi(source, &key.name).await {
+            return Fate::Due;
+        }
+
+        let Formers { doubts, copies } = &mut *self.formers.borrow_mut();
+        let Some(doubts) = doubts else { return Fate::Unknown };
+        let since = copies.entry(key.clone()).or_default();
+        let Key { namespace, name, .. } = key;
+        let state = format!("no rule copies Pi's namespace {source} here any more");
+        if let Some(doubt) = doubts.iter().find(|it| it.holds(&self.options.rules, source, namespace)) {
+            *since = None;
+            return Fate::Held(format!(
+                "{state}. The copy is kept without updates, because the rule {} {}, and may have a typo. \
+                 Correct or remove that rule, or delete the copy: `kubectl delete secret {name} -n {namespace}`",
+                doubt.rule,
+                doubt.cause()
+            ));
+        }
+
+        let delay = self.options.keep_former_for;
+        let due = *since.get_or_insert_with(Instant::now) + delay;
+        if due <= Instant::now() {
+            return Fate::Due;
+        }
+        let seconds = delay.as_secs();
+        Fate::Delayed(
+            format!("{state}. Unless you restore that rule, the copy is deleted after {seconds} s"),
+            due,
+        )
+    }
+
+    /// False unless a present rule still reads `source`.
+    async fn is_deleted_in_pi(&self, source: &str, name: &str) -> bool {
+        let Some(source) = self.region.source(source) else { return false };
+        source.latest().is_some_and(|view| !view.secrets.contains_key(name))
+            && source.check_visible(self.region).await.is_ok()
+    }
+
+    /// The sources of the names in an account that no rule copies into its namespace. They may be
+    /// those of another sync, so `plan` removes only the names that it has a record for.
+    pub(super) fn former_sources_of_account(&self, Key { namespace, name, .. }: &Key) -> Vec<String> {
+        let Some(account) = self.cache.borrow().account(namespace, name) else { return Vec::new() };
+        let present = self.options.rules.sources_of(namespace);
+        account.sources(&self.region.owner).filter(|it| !present.contains(it)).map(str::to_owned).collect()
+    }
+
+    /// Queues the former copies that a change in Pi affects, and the accounts that may have waited
+    /// for a listing to remove their names.
+    pub(super) fn enqueue_former_copies(&self, changes: &Changes<'_>) {
+        let is_affected = |key: &&Key| match changes {
+            Changes::Unknown(_) => true,
+            Changes::Secrets(names) => names.values().any(|names| names.contains(&key.name)),
+        };
+        for key in self.formers.borrow().copies.keys().filter(is_affected) {
+            self.queue.enqueue(key.clone());
+        }
+
+        let Changes::Unknown(_) = changes else { return };
+        for namespace in self.known_namespaces() {
+            let accounts = self.options.service_accounts.iter();
+            let keys = accounts.map(|name| Key::new(&namespace, Kind::Account, name.as_str()));
+            keys.filter(|key| !self.former_sources_of_account(key).is_empty())
+                .for_each(|key| self.queue.enqueue(key));
         }
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use super::Controller;
 use super::queue::{Key, Kind};
 use crate::fault::Fault;
-use crate::kubernetes::{Feed, Item, Update};
+use crate::kubernetes::{Feed, Item, Update, scoped};
 use crate::plan::{Account, Observed};
 use crate::report::Subject;
 
@@ -50,7 +50,7 @@ impl Observer<'_> {
     async fn follow_namespaces(&self) {
         let Controller { cluster, selector, .. } = self.controller;
         let feed = Feed {
-            api: &|| Api::<Namespace>::all(cluster.client()),
+            api: &Api::<Namespace>::all,
             selection: watcher::Config { label_selector: selector.clone(), ..watcher::Config::default() },
             reduce: &|namespace| namespace.metadata.deletion_timestamp.is_none(),
         };
@@ -68,25 +68,19 @@ impl Observer<'_> {
             () = forbidden.notified() => {}
         }
         self.controller.report.recovered(&subject("", "namespaces"));
+        self.controller.cache.borrow_mut().is_selection_current = true;
         self.exists.keys().for_each(|name| self.select(name, true));
     }
 
     /// Handles an update whose values say whether a namespace is active, not terminating.
     fn namespaces_changed(&self, update: Update<bool>) {
-        let Controller { cache, options, report, .. } = self.controller;
+        let Controller { cache, report, .. } = self.controller;
         let subject = subject("", "namespaces");
         match update {
             Update::Listed(items) => {
                 report.recovered(&subject);
                 let active: BTreeSet<String> =
                     items.into_iter().filter(|item| item.value).map(|item| item.name).collect();
-                for missing in options.rules.names().filter(|name| !active.contains(*name)) {
-                    report.note(
-                        missing,
-                        "waiting until the namespace exists and matches --namespace-selector (if set)",
-                    );
-                }
-
                 cache.borrow_mut().is_selection_current = true;
                 for name in self.controller.known_namespaces().union(&active) {
                     self.select(name, active.contains(name));
@@ -107,7 +101,7 @@ impl Observer<'_> {
     fn select(&self, name: &str, is_selected: bool) {
         let Controller { cache, report, .. } = self.controller;
         let was_selected = cache.borrow().selected.contains(name);
-        if was_selected == is_selected || self.controller.source_of(name).is_none() {
+        if was_selected == is_selected || self.controller.sources_of(name).is_empty() {
             return;
         }
 
@@ -150,7 +144,7 @@ impl Observer<'_> {
     async fn follow_scope(&self, scope: &str) {
         let Controller { cluster, options, .. } = self.controller;
         let feed = Feed {
-            api: &|| cluster.api::<Secret>(scope),
+            api: &|client| scoped::<Secret>(client, scope),
             selection: watcher::Config::default().fields(&format!("type={SECRET_TYPE}")),
             reduce: &|secret| self.controller.observed(secret),
         };
@@ -228,7 +222,7 @@ impl Observer<'_> {
     async fn follow_account(&self, scope: &str, name: &str) {
         let cluster = self.controller.cluster;
         let feed = Feed {
-            api: &|| cluster.api::<ServiceAccount>(scope),
+            api: &|client| scoped::<ServiceAccount>(client, scope),
             // A role with `resourceNames` allows a watch only with this selector.
             selection: watcher::Config::default().fields(&format!("metadata.name={name}")),
             reduce: &Account::from,

@@ -1,4 +1,5 @@
-//! Carries out what `plan` decides for one Secret or service account.
+//! Carries out what `plan` decides for one Secret or service account, and one source. `work`
+//! chooses the sources.
 //!
 //! A *view* is one listing of the secrets in Pi, a *copy* the Kubernetes Secret for one of them.
 //! The latest view shows whether a write is needed at all. If so, the write is planned again from a
@@ -7,7 +8,6 @@
 //! The views are those of the first region. While that is down, a copy can only borrow logins.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::Instant;
@@ -19,16 +19,15 @@ use crate::fault::Fault;
 use crate::plan::{Account, Identity, Observed, Original, Plan, Step, Write};
 use crate::region::{PiNamespace, Reach, View};
 
-/// The interval for polling a Secret of another type that has the name which a copy needs.
-const POLL_IN_THE_WAY_EVERY: Duration = Duration::from_secs(10);
-
 /// How the work on an object ended, unless it failed.
-enum Outcome {
+pub(super) enum Outcome {
     Done,
     /// Pi or Kubernetes has not been read yet. The object is queued again when it has.
     Waiting,
     /// The sync may not change the Secret, although it may be outdated. Has reason and remedy.
     InTheWay(String),
+    /// Like `InTheWay`, but only until this time.
+    Delayed(String, Instant),
 }
 
 /// A change that the plan asks for.
@@ -39,150 +38,30 @@ enum Change {
     Delete(Rc<Observed>),
 }
 
-/// One attempt to reconcile one object.
-struct Job<'a> {
-    controller: &'a Controller<'a>,
-    key: &'a Key,
-    trigger: Trigger,
-    source: PiNamespace<'a>,
-    identity: Option<Rc<Identity>>,
+/// One attempt to reconcile one object with one source.
+#[derive(Clone)]
+pub(super) struct Job<'a> {
+    pub controller: &'a Controller<'a>,
+    pub key: &'a Key,
+    pub trigger: Trigger,
+    pub source: PiNamespace<'a>,
+    pub identity: Option<Rc<Identity>>,
     /// False in a namespace that the label selector no longer matches, and without a rule.
-    is_selected: bool,
+    pub is_selected: bool,
     /// False if no rule copies `source` into the object's namespace any more.
-    has_rule: bool,
+    pub has_rule: bool,
+    /// Whether the Secret is a copy that another source has released to this one.
+    pub takes_over: bool,
 }
 
-impl<'a> Controller<'a> {
-    pub(super) async fn work_on(&'a self, key: &Key) {
-        self.cluster.pause.over().await;
-        let Some(trigger) = self.queue.trigger(key) else { return };
-        let outcome = self.run_jobs(key, trigger).await;
-        // The work was dropped meanwhile, because its namespace was deleted or deselected.
-        if self.queue.trigger(key).is_none() {
-            return;
-        }
-
-        match outcome {
-            Ok(Outcome::Waiting) => return,
-            Ok(Outcome::Done) => {
-                self.report.recovered(&key.subject());
-                self.events.clear(key);
-                self.queue.done(key, trigger);
-                self.poll_at_expiry(key);
-            }
-            Ok(Outcome::InTheWay(text)) => {
-                self.report.warn(&key.subject(), &text);
-                self.events.set(key, text);
-                self.queue.done(key, trigger);
-                self.poll_if_unwatched(key);
-            }
-            Err(fault) => {
-                if fault.is_reported_after(self.queue.failures(key)) {
-                    self.report.failed(&key.subject(), &fault);
-                    self.events.set(key, fault.to_string());
-                }
-                self.queue.retry(key, |delays| self.cluster.throttle.retry_at(&fault, delays));
-            }
-        }
-        self.announce_if_in_sync(&key.namespace);
-    }
-
-    /// Removes what former rules have left, and then follows the present rule.
-    async fn run_jobs(&'a self, key: &Key, trigger: Trigger) -> Result<Outcome, Fault> {
-        // This needs no identity, which only the first region could report.
-        if key.kind == Kind::Secret
-            && !self.later.is_empty()
-            && let Some(job) = self.job(key, trigger)
-            && matches!(job.source.reach(self.region), Reach::Down)
-        {
-            return job.run().await;
-        }
-        if !self.has_asked_identity.get() {
-            return Ok(Outcome::Waiting);
-        }
-
-        for former in self.former_sources(key) {
-            let Some(source) = self.region.former_source(&former) else { continue };
-            let identity = self.identity.borrow().clone();
-            let job =
-                Job { controller: self, key, trigger, source, identity, is_selected: false, has_rule: false };
-            let outcome = job.run().await?;
-
-            // The deletion of a Secret queues its name again.
-            if key.kind == Kind::Secret || !matches!(outcome, Outcome::Done) {
-                return Ok(outcome);
-            }
-        }
-
-        if key.kind == Kind::Secret && self.source_of(&key.namespace).is_none() {
-            self.warn_of_copy_without_rule(key);
-        }
-        match self.job(key, trigger) {
-            Some(job) => job.run().await,
-            None => Ok(Outcome::Done),
-        }
-    }
-
-    /// `None` if the sync has nothing to do in the object's namespace.
-    fn job<'j>(&'j self, key: &'j Key, trigger: Trigger) -> Option<Job<'j>> {
-        let cache = self.cache.borrow();
-        let is_selected = cache.selected.contains(&key.namespace);
-        let is_deselected = self.selector.is_some() && cache.is_selection_current;
-        if !is_selected && !is_deselected {
-            return None;
-        }
-
-        let source = self.source_of(&key.namespace)?;
-        let identity = self.identity.borrow().clone();
-        Some(Job { controller: self, key, trigger, source, identity, is_selected, has_rule: true })
-    }
-
-    /// Polls a Secret that is not a pull secret, because no watch would report its deletion.
-    fn poll_if_unwatched(&self, key: &Key) {
-        if self
-            .cache
-            .borrow()
-            .secrets
-            .get(&key.namespace, &key.name)
-            .is_some_and(|observed| !observed.is_pull_secret)
-        {
-            self.queue.poll_at(key, Instant::now() + POLL_IN_THE_WAY_EVERY);
-        }
-    }
-
-    /// Polls an account when the name of a deleted secret expires, which no watch would report.
-    fn poll_at_expiry(&self, key: &Key) {
-        let (Kind::Account, Some(source)) = (key.kind, self.options.rules.source_of(&key.namespace)) else {
-            return;
-        };
-        let account = self.cache.borrow().account(&key.namespace, &key.name);
-        if let Some(wait) = account.and_then(|it| it.next_expiry(&self.region.owner, source, now_seconds())) {
-            self.queue.poll_at(key, Instant::now() + wait);
-        }
-    }
-
-    /// Reports the first time that a namespace needs no further write.
-    pub(super) fn announce_if_in_sync(&self, namespace: &str) {
-        let mut cache = self.cache.borrow_mut();
-        let is_read = cache.selected.contains(namespace) && cache.secrets.is_listed(self.scope_of(namespace));
-        if !is_read || cache.announced.contains(namespace) || !self.queue.is_idle(namespace) {
-            return;
-        }
-        let Some(source) = self.source_of(namespace) else { return };
-        let Some(view) = source.latest() else { return };
-        // If the configuration syncs all namespaces, most have no secrets in Pi. Skip those.
-        if source.is_one_of_all() && view.secrets.is_empty() {
-            return;
-        }
-
-        let plan = self.plan(namespace, source, &view);
-        let copies = cache.secrets_in(namespace).filter(|observed| plan.is_live_copy(observed)).count();
-        self.report.frontend.note(&plan.summary(copies));
-        cache.announced.insert(namespace.to_owned());
-    }
-
+impl Controller<'_> {
     /// The plan for a selected namespace, without the sync's identity.
-    fn plan<'p>(&'p self, namespace: &'p str, source: PiNamespace<'p>, view: &'p View) -> Plan<'p> {
+    pub(super) fn plan<'p>(
+        &'p self,
+        namespace: &'p str,
+        source: PiNamespace<'p>,
+        view: &'p View,
+    ) -> Plan<'p> {
         Plan {
             owner: &self.region.owner,
             source: source.namespace,
@@ -192,6 +71,7 @@ impl<'a> Controller<'a> {
             identity: None,
             is_selected: true,
             has_rule: true,
+            takes_over: false,
             keep_names_for: self.options.keep_names_for,
             keep: self.options.keep,
             adopt: self.options.adopt,
@@ -200,14 +80,14 @@ impl<'a> Controller<'a> {
 }
 
 impl Job<'_> {
-    async fn run(&self) -> Result<Outcome, Fault> {
+    pub(super) async fn run(&self) -> Result<Outcome, Fault> {
         let Key { namespace, kind, .. } = self.key;
         let is_listed = self.controller.cache.borrow().secrets.is_listed(self.controller.scope_of(namespace));
         if !is_listed {
             return Ok(Outcome::Waiting);
         }
 
-        let outcome = match (kind, self.source.reach(self.controller.region)) {
+        let outcome = match (kind, self.reach()) {
             (Kind::Secret, Reach::Up(latest)) => self.reconcile_secret(&latest).await,
             (Kind::Secret, Reach::Down) if !self.controller.later.is_empty() => self.borrow_logins().await,
             (Kind::Account, Reach::Up(latest)) => {
@@ -221,11 +101,16 @@ impl Job<'_> {
         outcome
     }
 
-    fn plan<'p>(&'p self, view: &'p View) -> Plan<'p> {
+    pub(super) fn reach(&self) -> Reach {
+        self.source.reach(self.controller.region)
+    }
+
+    pub(super) fn plan<'p>(&'p self, view: &'p View) -> Plan<'p> {
         Plan {
             identity: self.identity.as_deref(),
             is_selected: self.is_selected,
             has_rule: self.has_rule,
+            takes_over: self.takes_over,
             ..self.controller.plan(&self.key.namespace, self.source, view)
         }
     }
@@ -246,8 +131,19 @@ impl Job<'_> {
             Change::Write(write, original, result) => {
                 self.write(&self.plan(&view), write, &original, observed).await.and(result)
             }
+            // A change since the job began may let another source take the copy over.
+            Change::Delete(_) if !self.is_latest() => Ok(Outcome::Waiting),
             Change::Delete(observed) => self.delete(&observed).await.map(|()| Outcome::Done),
         }
+    }
+
+    /// Whether another source may overwrite `copy`, which is from this one.
+    pub(super) async fn releases(&self, copy: &Observed) -> Result<bool, Fault> {
+        let Some(view) = self.source.confirmed(self.trigger.at).await else { return Ok(false) };
+        if self.has_rule && !view.secrets.contains_key(&self.key.name) {
+            self.source.check_visible(self.controller.region).await?;
+        }
+        Ok(self.plan(&view).releases(copy))
     }
 
     /// Gives a copy the newer logins of the later regions, while the first region is down.
@@ -347,10 +243,7 @@ impl Job<'_> {
 
         // Record the deletion first, because the watch may report it before the answer arrives.
         if !options.service_accounts.is_empty() {
-            cache.borrow_mut().with_facts(namespace, |_, facts| {
-                facts.deleted.insert(name.clone());
-                facts.former_sources.extend((!self.has_rule).then(|| self.source.namespace.to_owned()));
-            });
+            cache.borrow_mut().with_facts(namespace, |_, facts| facts.deleted.insert(name.clone()));
         }
         if cluster.delete_secret(namespace, name, observed).await? {
             report.wrote(&self.key.subject(), "deleted");
@@ -393,6 +286,11 @@ impl Job<'_> {
             report.wrote(&self.key.subject(), &original.origins.describe(write.verb()));
         }
         self.remember(Some(written));
+
+        // An adopted copy may now pass to an earlier source, and a former copy is none any more.
+        if write == Write::Adopt || self.takes_over {
+            queue.enqueue(self.key.clone());
+        }
         Ok(())
     }
 
@@ -432,7 +330,8 @@ impl Job<'_> {
         }
     }
 
-    fn is_latest(&self) -> bool {
+    /// Whether neither the object nor a secret of its name has changed since the job began.
+    pub(super) fn is_latest(&self) -> bool {
         self.controller.queue.trigger(self.key) == Some(self.trigger)
     }
 
@@ -499,14 +398,11 @@ impl Job<'_> {
             };
             let accounts = &self.controller.options.service_accounts;
             facts.deleted.retain(|copy| accounts.iter().any(|account| may_name(account.as_str(), copy)));
-            if facts.deleted.is_empty() {
-                facts.former_sources.clear();
-            }
         });
     }
 }
 
-fn now_seconds() -> i64 {
+pub(super) fn now_seconds() -> i64 {
     pi_runtime::time::now_ms() / 1000
 }
 

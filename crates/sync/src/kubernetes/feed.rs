@@ -5,12 +5,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use http::Request;
+use kube::client::Body;
 use kube::runtime::watcher::{self, Event, watcher};
-use kube::{Api, Resource, ResourceExt as _};
+use kube::{Api, Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tower::{BoxError, service_fn};
 
-use super::Cluster;
+use super::{Cluster, REQUEST_TIMEOUT};
 use crate::fault::{Fault, delays};
 
 const POLL_EVERY: Duration = Duration::from_secs(60);
@@ -21,7 +24,7 @@ const PAGE_SIZE: u32 = 250;
 const WATCH_SECONDS: u32 = 120;
 /// After a watch that lasted this long, the retry delays start again from the shortest.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
-/// A watch that breaks more often than this is reported, and begins again with a listing.
+/// A watch that breaks or ends more often than this is reported, and begins again with a listing.
 const RESUME_EVERY: Duration = Duration::from_secs(1);
 
 /// An object, reduced to what the sync keeps of it.
@@ -45,7 +48,7 @@ pub(crate) enum Update<T> {
 
 /// The objects of type `K` that a selector matches, each reduced to a `T`.
 pub(crate) struct Feed<'a, K, T> {
-    pub api: &'a dyn Fn() -> Api<K>,
+    pub api: &'a dyn Fn(Client) -> Api<K>,
     pub selection: watcher::Config,
     pub reduce: &'a dyn Fn(K) -> T,
 }
@@ -92,7 +95,7 @@ where
         let listing_turn = cluster.listings.acquire().await;
         cluster.pause.over().await;
         let config = self.selection.clone().page_size(PAGE_SIZE).timeout(WATCH_SECONDS);
-        let mut events = pin!(watcher((self.api)(), config));
+        let mut events = pin!(watcher((self.api)(guarded(cluster.client())), config));
         let mut items = Vec::new();
         loop {
             match timeout(PAGE_TIMEOUT, events.next()).await {
@@ -130,6 +133,33 @@ where
     }
 }
 
+/// A client for one watcher, whose watch request fails if it gets no answer, or follows the last
+/// one too soon. `kube` would repeat such requests for ever, without a pause or an error.
+fn guarded(client: Client) -> Client {
+    let namespace = client.default_namespace().to_owned();
+    let mut last_watch: Option<Instant> = None;
+    let send = move |request: Request<Body>| {
+        let is_watch = request.uri().query().is_some_and(|it| it.split('&').any(|pair| pair == "watch=true"));
+        let is_early =
+            is_watch && last_watch.replace(Instant::now()).is_some_and(|at| at.elapsed() < RESUME_EVERY);
+        let client = client.clone();
+        async move {
+            if is_early {
+                return Err(BoxError::from(
+                    "the watch ended immediately. Check that a proxy allows long responses",
+                ));
+            }
+            // The deadline covers only the headers of the answer.
+            let deadline = if is_watch { REQUEST_TIMEOUT } else { PAGE_TIMEOUT };
+            match timeout(deadline, client.send(request)).await {
+                Ok(answer) => Ok(answer?),
+                Err(_) => Err(format!("no response within {} s", deadline.as_secs()).into()),
+            }
+        }
+    };
+    Client::new(service_fn(send), namespace)
+}
+
 fn end_of(cluster: &Cluster, error: watcher::Error) -> End {
     let error = match error {
         watcher::Error::InitialListFailed(error)
@@ -141,5 +171,56 @@ fn end_of(cluster: &Cluster, error: watcher::Error) -> End {
     match cluster.fault(&error) {
         fault if fault.code() == Some(410) => End::Expired,
         fault => End::Failed(fault),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use http::Response;
+    use k8s_openapi::api::core::v1::Namespace;
+
+    use super::*;
+
+    /// Follows a server for a minute that answers each watch after `delay`, and ends it there.
+    /// Returns the number of watch requests, and the first failure.
+    async fn follow_for_a_minute(delay: Duration) -> (usize, String) {
+        let watches = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&watches);
+        let server = service_fn(move |request: Request<Body>| {
+            let is_watch = request.uri().to_string().contains("watch=true");
+            assert!(counted.fetch_add(usize::from(is_watch), Ordering::Relaxed) < 1_000);
+            async move {
+                if is_watch {
+                    sleep(delay).await;
+                }
+                let body =
+                    if is_watch { "" } else { r#"{"metadata": {"resourceVersion": "1"}, "items": []}"# };
+                Ok::<_, BoxError>(Response::new(Body::from(body.as_bytes().to_vec())))
+            }
+        });
+
+        let cluster = Cluster::with_client(Client::new(server, "default"));
+        let feed = Feed { api: &Api::<Namespace>::all, selection: watcher::Config::default(), reduce: &drop };
+        let failures = RefCell::new(Vec::new());
+        let handle = |update| {
+            if let Update::Failed(fault) = update {
+                failures.borrow_mut().push(fault.to_string());
+            }
+        };
+        timeout(Duration::from_secs(60), feed.follow(&cluster, handle)).await.unwrap_err();
+        (watches.load(Ordering::Relaxed), failures.take().remove(0))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_that_ends_immediately_or_hangs_is_reported_and_repeated_slowly() {
+        let (watches, failure) = follow_for_a_minute(Duration::ZERO).await;
+        assert!(watches < 20 && failure.contains("the watch ended immediately"), "{watches}: {failure}");
+
+        let (watches, failure) = follow_for_a_minute(Duration::from_secs(3_600)).await;
+        assert!(watches == 4 && failure.ends_with("no response within 15 s"), "{watches}: {failure}");
     }
 }

@@ -1,6 +1,7 @@
 //! Decides which names a service account gains and loses in its `imagePullSecrets`.
 //!
-//! An annotation on the account records the names that this sync added. It removes no others.
+//! For each source, an annotation on the account records the names that this sync added. It removes
+//! no others.
 //!
 //! Kubernetes copies an account's `imagePullSecrets` into a pod only when it creates the pod. So
 //! the name of a deleted secret stays for `--keep-names-for`: pods that are created meanwhile can
@@ -51,10 +52,16 @@ impl Account {
         entries.filter_map(|(name, time)| Some((name, time.parse().ok()?))).collect()
     }
 
-    /// The time from `now` until the next name of a deleted secret expires. It covers the names
-    /// that the sync of `owner` has added from Pi's namespace `source`.
-    pub(crate) fn next_expiry(&self, owner: &Owner, source: &str, now: i64) -> Option<Duration> {
-        let time = self.expiries(&owner.expiries_key(source)).into_values().min()?;
+    /// The namespaces in Pi from which a sync of `owner` has added names.
+    pub(crate) fn sources(&self, owner: &Owner) -> impl Iterator<Item = &str> {
+        let prefix = owner.added_key("");
+        self.annotations.keys().filter_map(move |key| key.strip_prefix(&prefix))
+    }
+
+    /// The time from `now` until the next name expires that a sync of `owner` has added.
+    pub(crate) fn next_expiry(&self, owner: &Owner, now: i64) -> Option<Duration> {
+        let expiries = self.sources(owner).flat_map(|source| self.expiries(&owner.expiries_key(source)));
+        let time = expiries.map(|(_, time)| time).min()?;
         Some(Duration::from_secs(time.saturating_sub(now).clamp(1, WAIT_SECONDS_MAX).unsigned_abs()))
     }
 }
@@ -73,10 +80,12 @@ impl Owner {
 
 /// What happens to a name that this sync added.
 #[derive(PartialEq, Eq)]
-enum Disposition {
+enum Disposition<'a> {
     Stays,
     /// The secret was deleted. Its name stays until this time, in seconds since 1970.
     Expires(i64),
+    /// The copy is now from this other source, whose record gets the name.
+    Moved(&'a str),
     /// The name stays in `imagePullSecrets`, but this sync stops tracking it, because the Secret is
     /// now another sync's copy.
     Released,
@@ -126,10 +135,16 @@ impl Plan<'_> {
 
         let mut own: BTreeSet<&str> = new.collect();
         let mut expiring = BTreeMap::new();
+        let mut records = BTreeMap::new();
         for &name in &added {
             match disposition(name) {
                 Disposition::Stays => {}
                 Disposition::Expires(time) => _ = expiring.insert(name, time),
+                Disposition::Moved(source) => {
+                    let key = self.owner.added_key(source);
+                    records.entry(key).or_insert_with_key(|key| account.record(key)).insert(name);
+                    continue;
+                }
                 Disposition::Released | Disposition::Removed => continue,
             }
             own.insert(name);
@@ -140,8 +155,8 @@ impl Plan<'_> {
 
         let record = |names: BTreeSet<&str>| (!names.is_empty()).then(|| Vec::from_iter(names).join(","));
         let expiring = Vec::from_iter(expiring.iter().map(|(name, time)| format!("{name}={time}")));
-        let expiring = expiring.iter().map(String::as_str).collect();
-        let annotations = json!({own_key: record(own), expiries_key: record(expiring)});
+        records.extend([(own_key, own), (expiries_key, expiring.iter().map(String::as_str).collect())]);
+        let annotations = BTreeMap::from_iter(records.into_iter().map(|(key, names)| (key, record(names))));
         let references: Vec<Value> = wanted.iter().map(|name| json!({"name": name})).collect();
         Some(json!({
             "metadata": {"resourceVersion": account.version, "annotations": annotations},
@@ -149,13 +164,16 @@ impl Plan<'_> {
         }))
     }
 
-    /// In a namespace that its label selector does not match, the sync removes only the names of
-    /// copies that it deleted.
+    /// In a namespace that its label selector does not match, and without a rule, the sync removes
+    /// only the names of copies that it deleted.
     fn may_remove(&self, name: &str, facts: &Facts) -> bool {
         self.is_selected || facts.deleted.contains(name)
     }
 
-    fn disposition(&self, observed: &Observed, facts: &Facts) -> Disposition {
+    fn disposition<'o>(&self, observed: &'o Observed, facts: &Facts) -> Disposition<'o> {
+        if let Some(source) = self.owner.source_of(observed).filter(|source| *source != self.source) {
+            return Disposition::Moved(source);
+        }
         match self.ownership(observed) {
             _ if !self.may_remove(&observed.name, facts) => Disposition::Stays,
             Ownership::Own => Disposition::Stays,
@@ -172,11 +190,12 @@ impl Plan<'_> {
         expiry: Option<i64>,
         facts: &Facts,
         now: i64,
-    ) -> Disposition {
+    ) -> Disposition<'static> {
         // A shorter `--keep-names-for` also applies to recorded times. Outside the selection, the
         // time may be that of another sync.
         let latest = now.saturating_add_unsigned(self.keep_names_for.as_secs());
-        let expiry = if self.is_selected { Some(expiry.unwrap_or(latest).min(latest)) } else { expiry };
+        let is_kept_name = self.is_selected || (!self.has_rule && facts.deleted.contains(name));
+        let expiry = if is_kept_name { Some(expiry.unwrap_or(latest).min(latest)) } else { expiry };
 
         let is_personal = self.listing.personal.contains(name);
         match expiry {

@@ -27,6 +27,8 @@ pub(crate) struct Observed {
     pub uid: String,
     pub version: String,
     pub is_pull_secret: bool,
+    /// Whether this sync has seen the copy change its source.
+    pub has_moved: bool,
     /// Whether it has only personal logins.
     /// Stored data: syncs up to 0.14.0 wrote such copies, and `--keep` preserves one whose secret
     /// is gone from Pi.
@@ -67,6 +69,7 @@ impl From<Secret> for Observed {
             uid: metadata.uid.unwrap_or_default(),
             version: metadata.resource_version.unwrap_or_default(),
             is_pull_secret: secret.type_.as_deref() == Some(SECRET_TYPE),
+            has_moved: false,
             is_personal,
             is_immutable: secret.immutable == Some(true),
             is_deleted: metadata.deletion_timestamp.is_some(),
@@ -120,6 +123,9 @@ impl Observed {
     /// Remembers the marks that `before`, the previous version of this Secret, had and this one
     /// lacks. The sync then still recognizes its copy, and restores them.
     pub(crate) fn inherit_marks(&mut self, before: &Observed) {
+        let sources = before.mark(NAMESPACE).zip(self.mark(NAMESPACE));
+        self.has_moved = before.uid == self.uid && (before.has_moved || sources.is_some_and(|(a, b)| a != b));
+
         // A Secret that has lost its label keeps no payload of its own.
         if self.payload.is_none() && self.digest == before.digest {
             self.payload.clone_from(&before.payload);

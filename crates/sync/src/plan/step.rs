@@ -44,6 +44,8 @@ pub(crate) enum Write {
     Update,
     /// Overwrite in place a Secret that was not a copy from this region.
     Adopt,
+    /// Overwrite in place a copy from another source.
+    Move,
     /// Delete an immutable Secret and create it again, if a dry run shows that this will succeed.
     Replace,
 }
@@ -55,6 +57,7 @@ impl Write {
             Write::Create => "created",
             Write::Update => "updated",
             Write::Adopt => "adopted",
+            Write::Move => "updated from another namespace in Pi",
             Write::Replace => "replaced",
         }
     }
@@ -134,6 +137,11 @@ impl Plan<'_> {
         }
     }
 
+    /// Whether another source may overwrite this source's copy: only if this plan could delete it.
+    pub(crate) fn releases(&self, observed: &Observed) -> bool {
+        Plan { keep: false, ..*self }.step_without_original(observed) == Step::Delete
+    }
+
     /// How the sync may overwrite a Secret that has the name of a secret in Pi, or why it may not.
     fn right_to_write(&self, original: &Original, observed: &Observed) -> Result<Write, String> {
         let is_known = self.source_of(observed) == Source::ThisInstallation;
@@ -151,6 +159,7 @@ impl Plan<'_> {
             Ownership::Own => return Err(self.unknown_to_region(observed) + ADOPT),
             Ownership::User if self.adopt => return Ok(Write::Adopt),
             Ownership::User => ("this Secret was not created by pi sync".to_owned(), ADOPT),
+            Ownership::OtherSync if self.takes_over => return Ok(Write::Move),
             Ownership::OtherSync => (format!("this Secret was synced from {}", observed.origin()), ""),
         };
         Err(format!(

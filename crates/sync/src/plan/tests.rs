@@ -47,6 +47,7 @@ impl Region {
             identity: None,
             is_selected: true,
             has_rule: true,
+            takes_over: false,
             keep_names_for: Duration::from_secs(86_400),
             keep: false,
             adopt: false,
@@ -389,7 +390,7 @@ fn patched(
         "imagePullSecrets": listed.split_terminator(',').map(|name| json!({"name": name})).collect::<Value>(),
     });
     let account = serde_json::from_value::<ServiceAccount>(account).unwrap().into();
-    let facts = Facts { deleted: deleted.iter().map(|it| (*it).to_owned()).collect(), ..Facts::default() };
+    let facts = Facts { deleted: deleted.iter().map(|it| (*it).to_owned()).collect() };
 
     let patch = plan.account_patch(&account, secrets.iter().copied(), &facts, NOW)?;
     let names = patch["imagePullSecrets"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
@@ -458,8 +459,7 @@ fn the_name_of_a_deleted_secret_stays_for_a_day() {
         assert_eq!(expired(plan, "a=1000", &[], &facts), Some((false, Value::Null)));
     }
 
-    let wait =
-        |expiries| account_with(expiries).next_expiry(&empty.owner, "prod", NOW).map(|it| it.as_secs());
+    let wait = |expiries| account_with(expiries).next_expiry(&empty.owner, NOW).map(|it| it.as_secs());
     let waits = ["", "a=1060,b=2000", "a=-5", "a=9223372036854775807"].map(wait);
     assert_eq!(waits, [None, Some(60), Some(1), Some(86_400)]);
 }
@@ -541,4 +541,17 @@ fn without_a_rule_only_the_syncs_own_copy_from_this_installation_is_deleted() {
         assert_eq!(other.source_of(&region.owner, "web", &copy), None);
         assert_eq!(without_rule(&region, &other, &copy), Step::Nothing);
     }
+}
+
+#[test]
+fn a_copy_changes_its_source_only_if_the_region_has_or_had_its_secret() {
+    let (region, copy) = (first(), first().copy("a"));
+    assert!(Plan { keep: true, ..region.plan() }.releases(&copy));
+    assert!(self::region("g1", &[]).plan().releases(&copy));
+    assert!(!self::region("g2", &[]).restored(1).plan().releases(&copy));
+    assert!(!region.plan().releases(&first().restored(1).copy("a")));
+
+    let shared = Plan { source: "shared", ..region.plan() };
+    assert_left(step(shared, &copy), "was synced from");
+    assert_eq!(step(Plan { takes_over: true, ..shared }, &copy), Step::Write(Write::Move));
 }

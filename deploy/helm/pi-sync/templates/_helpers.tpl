@@ -26,16 +26,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 pi-sync.{{ .Release.Namespace }}.{{ .Release.Name }}
 {{- end }}
 
-{{/* The Kubernetes side of each rule, separated by spaces. */}}
+{{/* The Kubernetes sides of the rules, each once, separated by spaces. */}}
 {{- define "pi-sync.targets" -}}
 {{- $targets := list }}
 {{- range .Values.namespaces }}
 {{- $targets = append $targets (splitList ":" . | last) }}
 {{- end }}
-{{- if ne (len $targets) (len (uniq $targets)) }}
-{{- fail (printf "namespaces: a Kubernetes namespace is listed twice in %v. List it only once" .Values.namespaces) }}
-{{- end }}
-{{- join " " $targets }}
+{{- uniq $targets | join " " }}
 {{- end }}
 
 {{/* Not empty if the sync watches every namespace, as it does with a pattern or a selector. */}}

@@ -104,6 +104,7 @@ impl World {
             identity: None,
             is_selected: true,
             has_rule: true,
+            takes_over: false,
             keep_names_for: Duration::ZERO,
             keep: false,
             adopt: false,

@@ -7,6 +7,7 @@ mod fixture;
 mod import;
 mod namespaces;
 mod regions;
+mod sources;
 mod token;
 mod warnings;
 
@@ -119,11 +120,6 @@ async fn sync_refuses_invalid_options_and_kubeconfigs_at_startup() {
         (&["--namespaces", "prod", "--kubeconfig", &unverified], Exit::Error, "insecure-skip-tls-verify"),
         (&["--namespaces", "prod", "--kubeconfig", &broken], Exit::Error, "not a kubeconfig"),
         (&["--namespaces", "prod", "--kubeconfig", &empty], Exit::Error, "no current context"),
-        (
-            &["--namespaces", "a:c,b:c", "--kubeconfig", &good],
-            Exit::Usage,
-            "namespace c is listed twice, for the Pi namespaces a and b",
-        ),
         (&["--namespaces", "prod", "--kubeconfig", &plugin], Exit::Error, "the credential plugin sh failed"),
         (&["--namespaces", "prod", "--kubeconfig", &socks], Exit::Error, "SOCKS proxy socks5://127.0.0.1:1"),
         (&["--namespaces", "team-*:web", "--kubeconfig", &good], Exit::Usage, "'shared:team-*'"),

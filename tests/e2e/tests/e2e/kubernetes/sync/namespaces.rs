@@ -6,7 +6,7 @@ use futures::StreamExt as _;
 use pi_e2e::{Pi, Supervised, US};
 use serde_json::json;
 
-use super::fixture::{Site, data, end, secret_path};
+use super::fixture::{Site, account_path, data, end, secret_path};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_has_copies_while_its_name_and_its_labels_match() {
@@ -112,10 +112,28 @@ async fn a_namespace_that_loses_its_rule_loses_the_copies_of_this_sync_only() {
     end(sync).await;
     end(other).await;
 
-    let sync = site.sync(&[&teams], &[accounts, &format!("--namespaces=shared:{moved}")]);
+    // The copy in `dropped` waits for its deletion, and the one in `moved` changes in place.
+    let rule = format!("--namespaces=shared:{moved}");
+    let before = site.secret(moved, "regcred").await.unwrap();
+    let sync = site.sync(&[&teams], &[accounts, &rule]);
+    sync.await_logged("the copy is deleted after 300 s").await;
+    let after = site.await_copy(moved, "regcred", "shared").await;
+    assert_eq!(after["metadata"]["uid"], before["metadata"]["uid"]);
+    end(sync).await;
+    assert!(site.secret(dropped, "testcred").await.is_some());
+
+    let sync = site.sync(&[&teams], &[accounts, &rule, "--keep-former-for=1s"]);
     site.await_gone(dropped, "testcred").await;
+    sync.await_logged(&format!("{dropped}: serviceaccount/default updated")).await;
+    site.await_pull_secrets(dropped, &["testcred"]).await;
+    end(sync).await;
+
+    // The name expires in a namespace that has neither a rule nor a Secret, also after a restart.
+    let key = format!("expires.{}.{US}.pi-dev.secrets.pi/tests", site.name);
+    let expired = json!({"metadata": {"annotations": {key: "testcred=1"}}});
+    site.kube.patch(&account_path(dropped), &expired).await.unwrap();
+    let sync = site.sync(&[&teams], &[accounts, &rule]);
     site.await_pull_secrets(dropped, &[]).await;
-    site.await_copy(moved, "regcred", "shared").await;
     site.await_pull_secrets(moved, &["regcred"]).await;
     sync.await_logged(&format!("{foreign}: secret/regcred: this sync does not update this copy")).await;
     let log = sync.output();
@@ -143,7 +161,8 @@ async fn a_sync_marks_its_copies_again_when_its_key_is_replaced() {
     sync.await_logged("secret/regcred updated").await;
     end(sync).await;
 
-    let sync = site.sync(&[&format!("{}-team-*", site.name)], &[]);
+    site.plain_namespace("team-a", &[]).await;
+    let sync = site.sync(&[&format!("{}-team-*", site.name)], &["--keep-former-for=0"]);
     site.await_gone(&dropped, "regcred").await;
     end(sync).await;
 }
@@ -153,7 +172,7 @@ async fn a_named_namespace_gets_its_copies_when_it_appears() {
     let Some((_cluster, site)) = Site::shared().await else { return };
     site.create("regcred", "first").await;
     let sync = site.sync(&[&format!("{}-late", site.name)], &["--service-accounts=default"]);
-    sync.await_logged("waiting until the namespace exists").await;
+    sync.await_logged("this rule applies to no Kubernetes namespace").await;
 
     let late = site.namespace("late").await;
     site.await_pull_secrets(&late, &["regcred"]).await;
