@@ -25,12 +25,6 @@ metadata:
 spec:
   # A second replica only repeats the work.
   replicas: 1
-  {{- if include "pi-sync.isClusterWide" . }}
-  # This sync deletes its copies in namespaces without a rule. So the old pod stops first, or it
-  # would delete what the new pod writes for a new rule.
-  strategy:
-    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
-  {{- end }}
   selector:
     matchLabels: {{- $selector | nindent 6 }}
   template:

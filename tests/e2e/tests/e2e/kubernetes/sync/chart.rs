@@ -39,7 +39,7 @@ async fn with_a_key_the_sync_reaches_only_its_namespaces_and_its_copies_outlast_
     let (home, prod) = (site.plain_namespace("home", &[]).await, site.plain_namespace("prod", &[]).await);
     site.create("regcred", "first").await;
     store_credential(&site, &home, "pi-sync", "credential").await;
-    let values = json!({"image": IMAGE, "namespaces": [format!("default:{prod}")]});
+    let values = json!({"image": IMAGE, "namespaces": [format!("default:{prod}"), prod]});
     helm(&site.kube, "install", &home, &values).await.succeeded();
 
     let pod = Pod::of_sync(&site.kube, &home).await;
@@ -211,7 +211,6 @@ async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
         (json!({"image": ""}), "--set image="),
         (json!({"namespaces": []}), "nothing to install"),
         (json!({"namespaces": ["Prod"]}), "/namespaces/0"),
-        (json!({"namespaces": ["a:c", "b:c"]}), "listed twice"),
         (json!({"serviceAcounts": []}), "serviceAcounts"),
         (json!({"admission": {"pullSecrets": ["a'b"]}}), "/admission/pullSecrets/0"),
         (json!({"credential": {"audience": "pi/acme:sync"}}), "connection.region"),
@@ -248,12 +247,26 @@ async fn regions_and_gateways_are_lists_or_texts_with_commas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_old_pod_stops_first_only_if_it_would_delete_the_copies_of_the_new_one() {
+async fn an_upgrade_keeps_the_old_pod_and_deletes_neither_sync_nor_jobs_in_silence() {
     let Some(kube) = ControlPlane::shared_or_skip().await else { return };
-    for (namespace, stops_first) in [("prod", false), ("shared:ci-*", true)] {
-        let values = json!({"image": IMAGE, "namespaces": [namespace]});
-        let rendered = helm(&kube, "template", "pi-sync", &values).await.succeeded();
-        assert_eq!(rendered.contains("maxSurge: 0"), stops_first, "{rendered}");
+    let home = pi_e2e::tenant("parts");
+    let job = json!({"name": "a", "registry": "registry.invalid", "helper": "local"});
+    let jobs = json!({"renew": {"image": IMAGE, "secrets": [job]}});
+    let sync = json!({"image": IMAGE, "namespaces": ["shared:ci-*"]});
+    helm(&kube, "install --create-namespace", &home, &sync).await.succeeded();
+
+    // Kubernetes rounds this down to no pod.
+    let path = format!("/apis/apps/v1/namespaces/{home}/deployments/pi-sync");
+    let deployment = kube.get(&path).await.unwrap().unwrap();
+    assert_eq!(deployment["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"], "25%");
+
+    for (values, lost) in [(&jobs, "sync"), (&sync, "renewal jobs")] {
+        let refusal = helm(&kube, "upgrade", &home, values).await.err;
+        assert_has(&refusal, &[&format!("would delete the release's {lost},")]);
+
+        let advice = refusal.split("`kubectl ").nth(1).unwrap().split('`').next().unwrap();
+        kube.kubectl(&Vec::from_iter(advice.split(' '))).await.unwrap().succeeded();
+        helm(&kube, "upgrade", &home, values).await.succeeded();
     }
 }
 
