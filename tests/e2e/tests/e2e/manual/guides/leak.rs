@@ -108,7 +108,7 @@ fn for_each_updated(printed: &str, block: &str, shell: &mut Shell) {
 
 fn follow_removal(shell: &mut Shell) {
     let page = read("docs/operating/api-credentials.md");
-    let [delete, purge_deleted, finish] = blocks(markdown::section(&page, "Remove a tenant"));
+    let [delete, purge_deleted, finish, _in_kubernetes] = blocks(markdown::section(&page, "Remove a tenant"));
 
     let listed = shell.must_run(&delete);
     for row in cells(&listed).skip_while(|row| row[0] != "NAMESPACE").skip(1) {

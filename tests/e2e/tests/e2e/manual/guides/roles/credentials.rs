@@ -14,7 +14,13 @@ const RARE_CASES: &str = "docs/rare-cases.md";
 const GLOBEX: &str = "
 pi credential create dave --tenant globex --role write -r us-central1 --output dave.yaml
 for name in kept gone; do store theirs $name -n team --config dave.yaml; done
+pi credential create sync --tenant globex --role read,access -r us-central1 --output globex-sync.yaml
 pi --config dave.yaml secret delete gone -n team";
+
+/// A copy that the sync of `globex` has not deleted.
+const KEPT_COPY: &str = "
+kubectl create secret generic kept -n default
+kubectl label secret kept -n default secrets.pi/tenant=globex";
 
 /// Alice has created `laptop` with the team's credential. The operator Dana has created a second
 /// operator, and `debug` with that one.
@@ -155,6 +161,11 @@ fn remove_a_tenant(site: &mut Site) {
         site.must_fail(&Anyone, &format!("pi --config cleanup.yaml secret rollback {name} -n team"));
     }
     site.follow(&finish);
+
+    site.must_run(&Anyone, KEPT_COPY);
+    let [remove_copies] = blocks(PAGE, "Remove its copies from Kubernetes");
+    site.follow(&remove_copies);
+    site.must_fail(&Anyone, "kubectl get secret kept -n default");
     assert!(!site.must_run(&Operator, "pi credential list").contains("globex"));
 }
 
