@@ -18,7 +18,7 @@ done
 
 set_nodes '1=1 2=6 3=3'
 fails deploy
-shows 'conflicts with region' 'No machine was changed'
+shows 'conflicts with region' 'Nothing was changed'
 set_nodes '1=1 4=2 5=3' '2, 3'
 fails deploy
 shows 'majority'

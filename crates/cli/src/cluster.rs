@@ -18,6 +18,7 @@
 mod availability;
 mod backup;
 mod file;
+mod findings;
 mod first_operator;
 mod generator;
 mod history;

@@ -43,3 +43,15 @@ pub fn assert_unchanged(files: &Files) {
         assert!(fs::read(path).is_ok_and(|it| it == *content), "{} has changed", path.display());
     }
 }
+
+/// Compares a whole output with the file `tests/e2e/outputs/NAME`. To record the output after a
+/// change, set `UPDATE_GOLDENFILES=1`.
+#[track_caller]
+pub fn assert_recorded(name: &str, output: &str) {
+    let path = root().join("tests/e2e/outputs").join(name);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(&path, output).unwrap();
+    }
+    let recorded = std::fs::read_to_string(&path).unwrap();
+    assert!(output == recorded, "{} has:\n{recorded}\nThe output is:\n{output}", path.display());
+}

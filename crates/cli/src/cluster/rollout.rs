@@ -39,6 +39,7 @@ use self::rules::{Deployed, Listed, Values, Verdict};
 use super::file::order::{self, Next, Process, Processes};
 use super::file::region::FileRegion;
 use super::file::{ClusterFile, issuers, versions};
+use super::findings::Findings;
 use super::wait::{RetryDeadline, cause_of};
 use super::workload::pod_name;
 use crate::config;
@@ -216,14 +217,15 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let judge = async || {
         let deployed = read_deployed(file, region, &release, &namespace, cx).await?;
         let verdict = rules::judge(file, region, &release, &deployed, Timestamp::now())?;
+        let found = Findings::default();
         if !matches!(verdict, Verdict::StartAgain) {
             // No release waits for a region that is down.
             if deployed.pods.values().any(|pod| pod.serves) {
-                versions::check(file, region, cx).await?;
+                versions::check(file, region, &found, cx).await;
             }
-            check_issuers(file, region, &deployed, cx).await?;
+            check_issuers(file, region, &deployed, &found, cx).await;
         }
-        Ok::<_, Failure>(verdict)
+        found.settle(Ok(verdict), &[], cx)
     };
 
     // A refused release leaves a running rollout alone. An accepted one stops it, and is judged
@@ -251,16 +253,21 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
 
 /// Refuses to remove an issuer that is in use. It asks the region only if the release lacks an
 /// issuer of a deployed node, so that no other release waits for a region that is down.
-async fn check_issuers(file: &ClusterFile<'_>, region: &Region, deployed: &Deployed, cx: &Context) -> Result {
+async fn check_issuers(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    deployed: &Deployed,
+    found: &Findings,
+    cx: &Context,
+) {
     // The Jobs' cluster file has no issuers, so the chart passes a node's configuration.
-    let Some(kept) = cx.var("CHART_NODE_CONFIG").and_then(issuers::of_node_config) else { return Ok(()) };
+    let Some(kept) = cx.var("CHART_NODE_CONFIG").and_then(issuers::of_node_config) else { return };
 
     let configs = deployed.stateful_sets.values().map(|set| &set.config);
     let configs = configs.chain(deployed.pods.values().map(|pod| &pod.config)).filter_map(Option::as_deref);
-    if configs.filter_map(issuers::of_node_config).all(|present| present.is_subset(&kept)) {
-        return Ok(());
+    if !configs.filter_map(issuers::of_node_config).all(|present| present.is_subset(&kept)) {
+        issuers::check(file, region, &kept, found, cx).await;
     }
-    issuers::check(file, region, &kept, cx).await
 }
 
 /// Reads what the rules need.

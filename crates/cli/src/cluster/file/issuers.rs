@@ -16,6 +16,7 @@ use toml::Table;
 
 use super::ClusterFile;
 use super::region::FileRegion;
+use crate::cluster::findings::Findings;
 use crate::cluster::wait::cause_of;
 use crate::context::Context;
 use crate::credentials::{fetch, full_name, restrictions};
@@ -46,22 +47,27 @@ fn name(issuer: &Table) -> Option<String> {
     Some(issuer.get("name")?.as_str()?.to_owned())
 }
 
-/// Fails if the region's nodes have an issuer that is not `kept`, and that is still in use.
-pub(crate) async fn check(file: &ClusterFile<'_>, region: &Region, kept: &Issuers, cx: &Context) -> Result {
+/// Refuses the loss of an issuer of the region's nodes that is not `kept`, and is still in use.
+pub(crate) async fn check(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    kept: &Issuers,
+    found: &Findings,
+    cx: &Context,
+) {
     let ask = async { users_of_removed(&FileRegion::open(file, region, cx).await?, kept).await };
     let cause = match tokio::time::timeout(WAIT, ask).await {
-        Ok(Ok(users)) if users.is_empty() => return Ok(()),
-        Ok(Ok(users)) => return Err(refusal(region, &users, cx)),
+        Ok(Ok(users)) if users.is_empty() => return,
+        Ok(Ok(users)) => return found.refuse(refusal(region, &users, cx)),
         Ok(Err(failure)) => cause_of(&failure),
         Err(_) => format!("no answer within {} s", WAIT.as_secs()),
     };
 
-    cx.warn(&format!(
+    found.warn(format!(
         "cannot check whether region {} loses an issuer that is in use. If it does, disable that issuer's \
          credentials later. The cause: {cause}",
         region.name
     ));
-    Ok(())
 }
 
 /// The credentials that can log in with an issuer that a node has, and that is not `kept`.
@@ -105,9 +111,5 @@ fn refusal(region: &Region, users: &[Credential], cx: &Context) -> Failure {
 
     // A printed error gets only the typed options, which lack the `config` beside the cluster file.
     let completed = cx.typed.complete_quoted(&advice, Audience::User);
-    Failure::local(cause).no_effect().advise(if completed.contains(" --config ") {
-        completed
-    } else {
-        advice
-    })
+    Failure::local(cause).advise(if completed.contains(" --config ") { completed } else { advice })
 }

@@ -14,6 +14,7 @@ use pi_types::terminal::shell_path;
 
 use super::ClusterFile;
 use super::certificates::Verdict;
+use crate::cluster::findings::{Findings, Override};
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -27,48 +28,41 @@ pub(crate) struct Present {
     pub public: String,
 }
 
-/// The descriptions of what a change would take from the cluster.
-#[derive(Default)]
-pub(crate) struct Losses(BTreeSet<String>);
+/// Refuses the loss of each name for which the gateway's new certificates are not valid.
+pub(crate) fn check_names(file: &ClusterFile<'_>, gateway: &Gateway, present: &Present, found: &Findings) {
+    let own = BTreeSet::from_iter(file.cluster.names_of(gateway).into_iter().map(String::from));
+    let public = match file.user_certificate_path(gateway) {
+        // A certificate that lies only on the gateway's machine cannot be compared.
+        Some(_) => Description::first(&file.user_certificate(gateway)).map(|it| it.names),
+        None => Some(own.clone()),
+    };
 
-impl Losses {
-    /// Adds the names for which the gateway's new certificates are not valid.
-    pub(crate) fn add_names(&mut self, file: &ClusterFile<'_>, gateway: &Gateway, present: &Present) {
-        let own = BTreeSet::from_iter(file.cluster.names_of(gateway).into_iter().map(String::from));
-        let public = match file.user_certificate_path(gateway) {
-            // A certificate that lies only on the gateway's machine cannot be compared.
-            Some(_) => Description::first(&file.user_certificate(gateway)).map(|it| it.names),
-            None => Some(own.clone()),
-        };
-
-        let pairs = [("own", &present.own, Some(own)), ("public", &present.public, public)];
-        for (kind, old, new) in pairs {
-            let Some((old, new)) = Description::first(old).zip(new) else { continue };
-            let hosts = old.names.iter().filter(|name| !name.contains("://") && *name != MONITOR_NAME);
-            self.0.extend(names::lost(hosts, &new).map(|lost| {
-                format!("gateway {} would lose {lost} from its {kind} certificate, so no client could connect there", gateway.host)
-            }));
+    let pairs = [("own", &present.own, Some(own)), ("public", &present.public, public)];
+    for (kind, old, new) in pairs {
+        let Some((old, new)) = Description::first(old).zip(new) else { continue };
+        let hosts = old.names.iter().filter(|name| !name.contains("://") && *name != MONITOR_NAME);
+        if let Some(lost) = names::lost(hosts, &new) {
+            let loss = format!(
+                "gateway {} would lose {lost} from its {kind} certificate, so no client could connect there",
+                gateway.host
+            );
+            refuse("names", loss, found);
         }
     }
+}
 
-    pub(crate) fn add_region(&mut self, name: &str) {
-        self.0.insert(format!("the gateways would lose region {name}, which the cluster file lacks"));
-    }
+pub(crate) fn refuse_dropped_region(name: &str, found: &Findings) {
+    refuse("regions", format!("the gateways would lose region {name}, which the cluster file lacks"), found);
+}
 
-    pub(crate) fn add_backups(&mut self, region: &Region) {
-        self.0.insert(format!("region {} would no longer take scheduled backups", region.name));
-    }
+pub(crate) fn refuse_ended_backups(region: &Region, found: &Findings) {
+    refuse("backups", format!("region {} would no longer take scheduled backups", region.name), found);
+}
 
-    /// Fails if there is any loss.
-    pub(crate) fn refuse(self) -> Result {
-        if self.0.is_empty() {
-            return Ok(());
-        }
-        Err(Failure::local(Vec::from_iter(self.0).join(", and ")).no_effect().advise(
-            "\nIf your files are from an earlier commit, get the latest ones. To make this change on \
-             purpose, repeat the command with --force",
-        ))
-    }
+fn refuse(check: &'static str, loss: String, found: &Findings) {
+    let advice = "\nIf your files are from an earlier commit, get the latest ones. To make this change on \
+                  purpose, repeat the command with --force";
+    found.refuse_unless(Override::Force, check, Failure::local(loss).advise(advice));
 }
 
 impl ClusterFile<'_> {
@@ -80,7 +74,13 @@ impl ClusterFile<'_> {
     }
 
     /// Refuses a changed public certificate if `pi` lacks the CAs to check it.
-    pub(crate) fn check_verifiable(&self, gateway: &Gateway, present: &Present, cx: &Context) -> Result {
+    pub(crate) fn check_verifiable(
+        &self,
+        gateway: &Gateway,
+        present: &Present,
+        found: &Findings,
+        cx: &Context,
+    ) -> Result {
         let changed = self.changed_public_chain(gateway, present).zip(self.trusted_cas(cx)?);
         if !changed
             .is_some_and(|(chain, cas)| matches!(Verdict::of(&cas, &chain, &[]), Verdict::Unverifiable))
@@ -99,16 +99,17 @@ impl ClusterFile<'_> {
             ),
             None => format!(", which a new `{CONFIG}` then uses"),
         };
-        Err(Failure::local(format!(
+        let refusal = Failure::local(format!(
             "cannot check whether clients accept the changed {}, because the configuration of `pi` trusts \
              only the cluster's own CA",
             self.user_certificate_path(gateway).unwrap_or_default()
         ))
-        .no_effect()
         .advise(format!(
             "\nWrite that CA and the certificate's root CA into {trusted}{set} ({GUIDE}). To continue \
              without the check, add --force"
-        )))
+        ));
+        found.refuse_unless(Override::Force, "public certificate", refusal);
+        Ok(())
     }
 }
 

@@ -10,16 +10,17 @@ use pi_cluster_file::Region;
 
 use super::ClusterFile;
 use super::region::FileRegion;
+use crate::cluster::findings::Findings;
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::Failure;
 use crate::release::Series;
 
 /// How long the check waits for the region, which the upgrade may be meant to repair.
 const WAIT: Duration = Duration::from_secs(15);
 const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/upgrading.md#from-an-older-release";
 
-/// Fails if a node of the region, or the gateway that answers, is too old.
-pub(crate) async fn check(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Result {
+/// Refuses a node of the region, or the gateway that answers, if it is too old.
+pub(crate) async fn check(file: &ClusterFile<'_>, region: &Region, found: &Findings, cx: &Context) {
     let ask = async {
         let target = FileRegion::open(file, region, cx).await.ok()?;
         let (status, cluster) = tokio::join!(target.status(), target.session.describe_cluster());
@@ -27,10 +28,10 @@ pub(crate) async fn check(file: &ClusterFile<'_>, region: &Region, cx: &Context)
     };
     let servers = tokio::time::timeout(WAIT, ask).await.ok().flatten().unwrap_or_default();
     if servers.is_empty() {
-        return Ok(());
+        return;
     }
 
-    Err(Failure::local(format!(
+    let refusal = Failure::local(format!(
         "region {} has servers older than {previous}, which this release cannot work beside: {}",
         region.name,
         servers.join(", "),
@@ -39,7 +40,8 @@ pub(crate) async fn check(file: &ClusterFile<'_>, region: &Region, cx: &Context)
     .advise(format!(
         "First upgrade them to {previous}, with that release's packages: {GUIDE}",
         previous = Series::PREVIOUS
-    )))
+    ));
+    found.refuse(refusal);
 }
 
 /// Names each server that is known to be too old, with its version. A region without a leader is

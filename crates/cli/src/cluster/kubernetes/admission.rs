@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 use self::needs::{Needs, pod_of};
 use super::objects::{self, Action, CLAIM, DEPLOYMENT, JOB, Objects, SECRET, STATEFUL_SET};
 use super::release::{Applier, Release};
+use crate::cluster::findings::{Finding, Findings, Level, Override};
 use crate::cluster::workload::{annotation, is_held, items, label, name_of, pod_spec, text};
-use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::Failure;
 
 const ACCOUNT: &str = "ServiceAccount";
 /// Helm deletes the oldest record of a release when it has this many.
@@ -61,7 +61,7 @@ struct Inquiry<'a> {
     release: &'a Release<'a>,
     /// The release's objects, and the namespace's Services, accounts, quotas and limit ranges.
     present: Objects,
-    cx: &'a Context,
+    found: &'a Findings,
 }
 
 /// The result of a dry run.
@@ -74,34 +74,28 @@ struct Tried {
 
 impl Release<'_> {
     /// Finds everything that would keep Kubernetes from making the change. It changes nothing.
-    pub(super) async fn ask_kubernetes(&self, change: &Change<'_>, cx: &Context) -> Answers {
-        let mut inquiry = Inquiry { release: self, present: self.objects.clone(), cx };
+    pub(super) async fn ask_kubernetes(&self, change: &Change<'_>, found: &Findings) -> Answers {
+        let mut inquiry = Inquiry { release: self, present: self.objects.clone(), found };
         if self.has_namespace {
             let kinds = "services,serviceaccounts,resourcequotas,limitranges";
             match self.kubectl.get(&[kinds]).await {
-                Ok(found) => inquiry.present.0.extend(found),
-                Err(failure) => cx.warn(&format!("cannot check the quotas of {}: {failure}", self.kubectl)),
+                Ok(listed) => inquiry.present.0.extend(listed),
+                Err(failure) => found.warn(format!("cannot check the quotas of {}: {failure}", self.kubectl)),
             }
         }
         inquiry.run(change).await
     }
 
-    /// Refuses a change with `obstacles`. With `--force`, or if the region is down, it only warns.
-    pub(super) fn refuse_obstacles(&self, obstacles: &[String], is_forced: bool, cx: &Context) -> Result {
-        if obstacles.is_empty() {
-            return Ok(());
-        }
-
+    /// The refusal of a change with these `obstacles`, if there are any.
+    pub(super) fn finding_of(&self, obstacles: &[String]) -> Option<Finding> {
         let list = obstacles.join("\n- ");
-        let found = format!("the change cannot succeed in {}:\n- {list}", self.kubectl);
-        if is_forced || (self.is_formed() && !self.serves()) {
-            cx.warn(&found);
-            return Ok(());
-        }
-        Err(Failure::local(found)
-            .no_effect()
-            .advise("Remove the cause, and repeat the command. To continue anyway, add --force")
-            .guide("operating/kubernetes-failures.md#if-kubernetes-refuses-a-change"))
+        let failure = Failure::local(format!("the change cannot succeed in {}:\n- {list}", self.kubectl))
+            .advise("\nRemove the cause, and repeat the command. To continue anyway, add --force")
+            .guide("operating/kubernetes-failures.md#if-kubernetes-refuses-a-change");
+
+        let level = Level::RefuseUnless(Override::Force, "admission");
+        let blocks_repair = self.is_formed() && !self.serves();
+        (!obstacles.is_empty()).then_some(Finding { level, failure, blocks_repair })
     }
 }
 
@@ -210,8 +204,8 @@ impl Inquiry<'_> {
         };
 
         let Ok(prepared) = kubectl.get(&["persistentvolumes"]).await else {
-            self.cx
-                .warn(&format!("{cause}, so each new node needs a PersistentVolume that is prepared for it"));
+            self.found
+                .warn(format!("{cause}, so each new node needs a PersistentVolume that is prepared for it"));
             return None;
         };
         let missing = volumes::missing(claims, &prepared);

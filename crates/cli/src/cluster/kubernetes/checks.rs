@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use pi_cluster_file::plan;
 use serde_json::Value;
 
 use super::GUIDES;
@@ -13,6 +14,7 @@ use super::helm::{self, DESCRIPTION, Helm, Lookup, Revision};
 use super::keys::{self, Direction};
 use super::objects::{CLAIM, HOOK, JOB, Objects, POD, STATEFUL_SET};
 use super::release::{Applier, RELEASE_ANNOTATION, Release};
+use crate::cluster::findings::{Findings, Override};
 use crate::cluster::preview::Preview;
 use crate::cluster::rollout::rules::{self, Deployed, Listed, Values};
 use crate::cluster::workload::{annotation, items, label, pod_spec, text};
@@ -26,13 +28,11 @@ const ARGO_ANNOTATION: &str = "argocd.argoproj.io/tracking-id";
 const ARGO_LABEL: &str = "argocd.argoproj.io/instance";
 const POLICY: &str = "ValidatingAdmissionPolicy";
 
-/// What to do about a directory `keys` that is at an earlier stage than the namespace.
+/// The command that runs the checks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum EarlierKeys {
-    Refuse,
-    /// `--step-back`: accept a step that `pi-region rotate KEY abandon` has recorded.
-    StepBack,
-    /// Accept an earlier CA with `--force`, because no later copy may have survived.
+pub(super) enum Command {
+    Deploy,
+    /// It can accept an earlier CA, because no later copy of `keys` may have survived.
     Restore,
 }
 
@@ -41,13 +41,10 @@ pub(super) struct Request<'a> {
     /// Has the generated files.
     pub preview: &'a Preview,
     pub overrides: Overrides,
-    pub earlier_keys: EarlierKeys,
-    pub takes_over: bool,
-    /// `--force`.
-    pub is_forced: bool,
+    pub command: Command,
 }
 
-/// A change that has passed the checks.
+/// What the checks have learnt about a change.
 pub(super) struct Checked {
     /// The objects that the release will have.
     pub rendered: Objects,
@@ -63,87 +60,110 @@ pub(super) struct HelmChange {
     pub previous: Objects,
     /// The values that Helm will get.
     pub values: Value,
+    /// Whether the templates' own checks of the namespace, which repeat the hook's, have passed.
+    is_accepted: bool,
 }
 
 impl Release<'_> {
-    /// Runs the checks, from the most harmful mistake to the least.
-    pub(super) async fn check(&self, request: &Request<'_>, cx: &Context) -> Result<Checked> {
-        let has_earlier_ca = self.check_cas(request, cx).await?;
-        let forgets_seal_keys = self.check_seal_keys(request).await?;
-        self.check_certificate(request, cx).await?;
+    /// Runs the checks that `deploy` and `restore` share.
+    pub(super) async fn check(
+        &self,
+        request: &Request<'_>,
+        found: &Findings,
+        cx: &Context,
+    ) -> Result<Checked> {
+        let cas = self.check_cas(request, found).await?;
+        let forgets_seal_keys = self.check_seal_keys(request, found).await?;
+        found.keep_error(self.check_certificate(found, cx).await);
 
         let (rendered, by_helm) = match &self.applier {
             Applier::Helm(helm) => {
                 let lookup = if forgets_seal_keys { Lookup::Off } else { Lookup::On };
-                let (rendered, change) = self.check_helm(helm, request, lookup).await?;
+                let (rendered, change) = self.check_helm(helm, request, lookup, found).await?;
                 (rendered, Some(change))
             }
             Applier::GitOps => (self.render(request.preview, &request.overrides, Lookup::Off).await?, None),
         };
         let checked = Checked { rendered, by_helm, forgets_seal_keys };
 
-        if has_earlier_ca
-            && request.earlier_keys == EarlierKeys::Restore
-            && checked.rendered.of_kind(POLICY).count() > 0
-        {
-            return Err(Failure::local("the value `protectCa` would refuse the earlier CA")
-                .no_effect()
-                .advise(format!(
+        if request.overrides.hold.is_none() && !checked.rendered.held_nodes().is_empty() {
+            found.refuse(self.values_set_hold());
+        } else if checked.by_helm.as_ref().is_none_or(|helm| helm.is_accepted) {
+            found.keep_error(self.check_rules_of_hook(&checked, found));
+        }
+        self.warn_of_missing_upload_key(&checked.rendered, found).await;
+
+        let has_policy = checked.rendered.of_kind(POLICY).count() > 0;
+        match (cas, request.command) {
+            (Direction::Forward, _) => self.check_secrets(request.preview, "", found).await,
+            // The policy rightly refuses those Secrets, so its deletion must not be advised.
+            (Direction::Outdated(_), Command::Deploy) => {}
+            (_, Command::Restore) if has_policy => found.refuse(
+                Failure::local("the value `protectCa` would refuse the earlier CA").advise(format!(
                     "Get the latest `keys`. If no copy is left, set `protectCa: false`. {}",
                     self.how_to_delete_policy()
-                )));
-        }
-        if request.overrides.hold.is_none() {
-            self.check_values_hold_nothing(&checked.rendered)?;
-        }
-        self.check_rules_of_hook(&checked)?;
-        self.warn_of_missing_upload_key(&checked.rendered, cx).await;
-
-        self.create_namespace(&["--dry-run=server"]).await?;
-        if self.has_namespace {
-            let secrets = keys::secrets_file(self.region, request.preview.dir());
-            self.kubectl.apply(&secrets, &["--dry-run=server"]).await.map_err(|failure| {
-                let policy =
-                    if has_earlier_ca { format!("\n{}", self.how_to_delete_policy()) } else { String::new() };
-                let refused = self.failed("apply the Secrets", &failure);
-                Failure::local(request.preview.of_originals(&refused.to_string())).no_effect().advise(policy)
-            })?;
+                )),
+            ),
+            _ => {
+                self.check_secrets(request.preview, &format!("\n{}", self.how_to_delete_policy()), found)
+                    .await
+            }
         }
         Ok(checked)
     }
 
-    /// Returns whether the change takes the CAs to an earlier stage.
-    async fn check_cas(&self, request: &Request<'_>, cx: &Context) -> Result<bool> {
-        match keys::ca_direction(self.file, self.region, &self.kubectl, request.preview.dir()).await? {
-            Direction::Outdated(undone)
-                if request.earlier_keys == EarlierKeys::Restore && !request.is_forced =>
-            {
-                Err(Failure::local(format!(
-                    "{} is outdated: in {}, it {undone}",
-                    self.file.keys().dir.display(),
-                    self.kubectl
-                ))
-                .no_effect()
-                .advise(
-                    "Get the latest copy of that directory. If none is left, add --force. Clients then need \
-                     its file ca/ca.crt, and a CA that had leaked must be replaced again",
-                ))
+    /// Refuses a file that conflicts with the region's members. The hook's rules repeat this, but
+    /// need the rendered chart, and end at their first refusal.
+    pub(super) fn check_members(&self, found: &Findings) {
+        match &self.leader {
+            Ok(seen) => {
+                if let Err(refusal) = plan::check(self.region, seen) {
+                    found.refuse(
+                        Failure::local(self.file.conflict(&refusal)).at(format!("in {}", self.kubectl)),
+                    );
+                }
             }
-            Direction::Back(undone) | Direction::Outdated(undone)
-                if request.earlier_keys == EarlierKeys::Restore =>
-            {
-                cx.warn(&format!(
-                    "`keys` is outdated: it {undone}. Clients will need its file ca/ca.crt, and gateways of other \
-                     regions may refuse the nodes. If that CA has leaked, replace it again after the restore"
-                ));
-                Ok(true)
+            Err(cause) if self.is_formed() => {
+                found.warn(format!("the file was not compared with region {}: {cause}", self.region.name));
             }
-            direction => self.check_direction(direction, request),
+            Err(_) => {}
         }
     }
 
+    /// Tries to create the namespace, or else to apply the Secrets. `advice` follows their refusal.
+    async fn check_secrets(&self, preview: &Preview, advice: &str, found: &Findings) {
+        found.keep_error(self.create_namespace(&["--dry-run=server"]).await);
+        let secrets = keys::secrets_file(self.region, preview.dir());
+        if self.has_namespace
+            && let Err(failure) = self.kubectl.apply(&secrets, &["--dry-run=server"]).await
+        {
+            let cause = preview.of_originals(&self.failed("apply the Secrets", &failure).to_string());
+            found.refuse(Failure::local(cause).advise(advice));
+        }
+    }
+
+    /// Returns how the change moves the stages of the CAs.
+    async fn check_cas(&self, request: &Request<'_>, found: &Findings) -> Result<Direction> {
+        let direction =
+            keys::ca_direction(self.file, self.region, &self.kubectl, request.preview.dir()).await?;
+        let clients = "Clients will need its file ca/ca.crt, and gateways of other regions may refuse the \
+                       nodes. If that CA has leaked, replace it again after the restore";
+        match (&direction, request.command) {
+            (Direction::Outdated(undone), Command::Restore) => {
+                let refusal = Failure::local(format!("{}. {clients}", self.outdated_keys(undone)))
+                    .advise("Get the latest copy of that directory. If none is left, add --force");
+                found.refuse_unless(Override::Force, "earlier CA", refusal);
+            }
+            (Direction::Back(undone), Command::Restore) => {
+                found.warn(format!("`keys` is outdated: it {undone}. {clients}"));
+            }
+            _ => self.check_direction(&direction, found),
+        }
+        Ok(direction)
+    }
+
     /// Returns whether the change takes the seal keys to an earlier stage.
-    async fn check_seal_keys(&self, request: &Request<'_>) -> Result<bool> {
+    async fn check_seal_keys(&self, request: &Request<'_>, found: &Findings) -> Result<bool> {
         // A held release gives up the data of the nodes that leave, so it does not need their keys.
         let is_held = request.overrides.hold.as_ref().is_some_and(|ids| !ids.is_empty());
         let mut sets = self.objects.of_nodes(STATEFUL_SET);
@@ -151,38 +171,37 @@ impl Release<'_> {
 
         let direction =
             keys::seal_direction(self.file, self.region, sets.into_values(), request.preview.dir()).await?;
-        self.check_direction(direction, request)
+        self.check_direction(&direction, found);
+        Ok(!matches!(direction, Direction::Forward))
     }
 
-    fn check_direction(&self, direction: Direction, request: &Request<'_>) -> Result<bool> {
-        let keys = self.file.keys().dir;
+    fn check_direction(&self, direction: &Direction, found: &Findings) {
         match direction {
-            Direction::Forward => Ok(false),
-            Direction::Back(_) if request.earlier_keys == EarlierKeys::StepBack => Ok(true),
-            Direction::Back(undone) => Err(Failure::local(format!(
-                "{} {undone}, because the rotation was abandoned",
-                keys.display()
-            ))
-            .no_effect()
-            .advise(format!(
-                "To take this step back: {}{}",
-                self.deploy(" --step-back"),
-                match self.applier {
+            Direction::Forward => {}
+            Direction::Back(undone) => {
+                let keys = self.file.keys().dir;
+                let pause = match self.applier {
                     Applier::Helm(_) => "",
                     Applier::GitOps => ". First pause the GitOps tool, until you have pushed the commit",
-                }
-            ))),
-            Direction::Outdated(undone) => Err(Failure::local(format!(
-                "{} is outdated: in {}, it {undone}",
-                keys.display(),
-                self.kubectl
-            ))
-            .no_effect()
-            .advise(format!(
-                "Get the latest copy of that directory. If none is left: \
+                };
+                let refusal = Failure::local(format!(
+                    "{} {undone}, because the rotation was abandoned",
+                    keys.display()
+                ))
+                .advise(format!("To take this step back: {}{pause}", self.deploy(" --step-back")));
+                found.refuse_unless(Override::StepBack, "rotation", refusal);
+            }
+            Direction::Outdated(undone) => {
+                found.refuse(Failure::local(self.outdated_keys(undone)).advise(format!(
+                    "Get the latest copy of that directory. If none is left: \
                  {GUIDES}/kubernetes-keys.md#get-the-keys-from-the-secrets"
-            ))),
+                )))
+            }
         }
+    }
+
+    fn outdated_keys(&self, undone: &str) -> String {
+        format!("{} is outdated: in {}, it {undone}", self.file.keys().dir.display(), self.kubectl)
     }
 
     fn how_to_delete_policy(&self) -> String {
@@ -206,56 +225,68 @@ impl Release<'_> {
             Applier::Helm(helm) => helm.try_upgrade(chart, dir, overrides, lookup).await.map(|it| it.objects),
             Applier::GitOps => chart.template(dir, overrides).await,
         };
-        rendered.map_err(|failure| self.does_not_render(&failure, preview))
+        rendered.map_err(|failure| self.does_not_render(&failure, preview).no_effect())
     }
 
     /// Checks that Helm manages the release, and that the upgrade loses none of its values. Returns
-    /// the objects that Helm would apply.
+    /// the objects that Helm would apply. Fails if Helm cannot work those out.
     async fn check_helm(
         &self,
         helm: &Helm,
         request: &Request<'_>,
         lookup: Lookup,
+        found: &Findings,
     ) -> Result<(Objects, HelmChange)> {
         self.check_no_tool_applies()?;
         let unreadable = |failure| self.failed("read the Helm release", &failure);
         let history = helm::history(&self.chart).await.map_err(unreadable)?;
         self.check_none_is_pending(&history)?;
-        if history.is_empty() && !self.objects.nodes().is_empty() && !request.takes_over {
-            return Err(Failure::local(format!(
+        if history.is_empty() && !self.objects.nodes().is_empty() {
+            let refusal = Failure::local(format!(
                 "Helm has installed the nodes in {}, but finds no record of that release, so it would drop \
                  the release's values and skip the chart's hook",
                 self.kubectl
             ))
-            .no_effect()
-            .advise("Set HELM_DRIVER as in the installation. If the records were deleted, add --take-over"));
+            .advise("Set HELM_DRIVER as in the installation. If the records were deleted, add --take-over");
+            found.refuse_unless(Override::TakeOver, "Helm's records", refusal);
         }
 
-        let rendered = helm.try_upgrade(&self.chart, request.preview.dir(), &request.overrides, lookup).await;
-        let rendered = rendered.map_err(|failure| self.does_not_render(&failure, request.preview))?;
-        let Some(deployed) = history.iter().rfind(|entry| entry["status"] == "deployed") else {
-            return Ok((
-                rendered.objects,
-                HelmChange { previous: Objects::default(), values: rendered.values },
-            ));
+        let Request { preview, overrides, .. } = request;
+        let render = async |lookup| {
+            let rendered = helm.try_upgrade(&self.chart, preview.dir(), overrides, lookup).await;
+            rendered.map_err(|failure| self.does_not_render(&failure, preview))
+        };
+        let (rendered, is_accepted) = match render(lookup).await {
+            Ok(rendered) => (rendered, true),
+            // The templates may only object to what the namespace has. The other checks can then
+            // still look at the objects.
+            Err(refusal) => {
+                let Ok(rendered) = render(Lookup::Off).await else { return Err(refusal.no_effect()) };
+                found.refuse(refusal);
+                (rendered, false)
+            }
         };
 
-        let previous = Revision::read(&self.chart, deployed).await.map_err(unreadable)?;
-        let lost = lost_values(&previous.values, &rendered.values, "");
-        if deployed["description"] != DESCRIPTION && !lost.is_empty() && !request.takes_over {
-            return Err(Failure::local(format!(
-                "the Helm release in {} has values that your files lack: {}",
-                self.kubectl,
-                lost.join(", ")
-            ))
-            .no_effect()
-            .advise(format!(
-                "Add those that you need to {}. To see them: {}. To drop them, add --take-over",
-                self.chart.values_files(),
-                self.chart.advice("get values", &format!("--revision {}", deployed["revision"]))
-            )));
+        let mut change = HelmChange { previous: Objects::default(), values: rendered.values, is_accepted };
+        if let Some(deployed) = history.iter().rfind(|entry| entry["status"] == "deployed") {
+            let previous = Revision::read(&self.chart, deployed).await.map_err(unreadable)?;
+            let lost = lost_values(&previous.values, &change.values, "");
+            if deployed["description"] != DESCRIPTION && !lost.is_empty() {
+                let refusal = Failure::local(format!(
+                    "the Helm release in {} has values that your files lack: {}",
+                    self.kubectl,
+                    lost.join(", ")
+                ))
+                .advise(format!(
+                    "Add those that you need to {}. To see them: {}. To drop them, add --take-over",
+                    self.chart.values_files(),
+                    self.chart.advice("get values", &format!("--revision {}", deployed["revision"]))
+                ));
+                found.refuse_unless(Override::TakeOver, "values", refusal);
+            }
+            change.previous = previous.objects;
         }
-        Ok((rendered.objects, HelmChange { previous: previous.objects, values: rendered.values }))
+        Ok((rendered.objects, change))
     }
 
     /// Refuses a release that a GitOps tool applies, which would undo Helm's changes. Helm's
@@ -300,12 +331,12 @@ impl Release<'_> {
     fn does_not_render(&self, failure: &Failure, preview: &Preview) -> Failure {
         let (name, files) = (&self.region.name, self.chart.values_files());
         let cause = preview.of_originals(&failure.to_string());
-        Failure::local(format!("cannot render the chart for region {name} with {files}: {cause}")).no_effect()
+        Failure::local(format!("cannot render the chart for region {name} with {files}: {cause}"))
     }
 
     /// Applies the rules of the chart's hook now. The hook itself would refuse only after the
     /// Secrets were applied, and does not run in an installation.
-    fn check_rules_of_hook(&self, checked: &Checked) -> Result {
+    fn check_rules_of_hook(&self, checked: &Checked, found: &Findings) -> Result {
         let hooks = checked.rendered.of_app(JOB, HOOK);
         let variables = hooks.iter().flat_map(|job| items(&pod_spec(job)["containers"][0]["env"]));
         let variables = BTreeMap::from_iter(variables.map(|it| (text(&it["name"]), text(&it["value"]))));
@@ -329,8 +360,11 @@ impl Release<'_> {
             deployed.stateful_sets.retain(|id, _| stays(id));
         }
 
-        let verdict = rules::judge(self.file, self.region, &values, &deployed, jiff::Timestamp::now());
-        verdict.map(drop).map_err(|refusal| refusal.at(format!("in {}", self.kubectl)))
+        if let Err(refusal) = rules::judge(self.file, self.region, &values, &deployed, jiff::Timestamp::now())
+        {
+            found.refuse(refusal.at(format!("in {}", self.kubectl)));
+        }
+        Ok(())
     }
 }
 

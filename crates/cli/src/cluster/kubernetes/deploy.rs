@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 
 use super::chart::Overrides;
 use super::helm::Helm;
@@ -22,6 +22,7 @@ use super::plan::Plan;
 use super::release::{Applier, Release};
 use super::{GUIDES, interrupt, place};
 use crate::cluster::file::{ClusterFile, record};
+use crate::cluster::findings::Findings;
 use crate::cluster::generator::{self, Generator};
 use crate::cluster::options::DeployArgs;
 use crate::cluster::workload::{SEAL_SECRET, SEAL_STAGES};
@@ -46,8 +47,11 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
 
     let generator = Generator::new(file, args.ca_key.as_deref());
     let preview = generator.preview(&options).await?;
-    let check = |(region, kubectl)| Plan::check(file, region, kubectl, args, &preview, cx);
-    let mut plans = try_join_all(places.into_iter().map(check)).await?;
+    let found = Findings::default();
+    let check = |(region, kubectl)| Plan::check(file, region, kubectl, args, &preview, &found, cx);
+    let plans = join_all(places.into_iter().map(check)).await.into_iter();
+    let plans = Vec::from_iter(plans.filter_map(|plan| found.keep_error(plan)));
+    let mut plans = found.settle(Ok(plans), &args.overrides(), cx)?;
     if cx.dry_run.is_set() {
         preview.show_warnings(cx);
         plans.iter().for_each(|plan| plan.print_for_dry_run(cx));

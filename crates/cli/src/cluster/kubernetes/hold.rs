@@ -36,20 +36,11 @@ impl Release<'_> {
         )))
     }
 
-    /// Refuses a plain `deploy` that would keep a hold.
-    pub(super) fn check_values_hold_nothing(&self, rendered: &Objects) -> Result {
-        if !rendered.held_nodes().is_empty() {
-            return Err(Failure::local(format!(
-                "the values of region {} set `hold`, with which no Job changes the nodes",
-                self.region.name
-            ))
-            .no_effect()
-            .advise(format!(
-                "Remove that line from {}. For a recovery, pass --hold ID instead",
-                self.chart.values_files()
-            )));
-        }
-        Ok(())
+    /// The refusal of a plain `deploy` whose values would keep a hold.
+    pub(super) fn values_set_hold(&self) -> Failure {
+        let (name, files) = (&self.region.name, self.chart.values_files());
+        Failure::local(format!("the values of region {name} set `hold`, with which no Job changes the nodes"))
+            .advise(format!("Remove that line from {files}. For a recovery, pass --hold ID instead"))
     }
 
     /// Holds these nodes, and stops those that are not in the cluster file's `nodes`. Returns when

@@ -1,4 +1,4 @@
-//! Finds the [`Losses`] of a deployment in Kubernetes, by comparing the files with the objects in
+//! Finds the [`losses`] of a deployment in Kubernetes, by comparing the files with the objects in
 //! the region's namespace. It also checks the gateways' public certificate, because all gateways
 //! load a changed Secret at the same time.
 
@@ -10,36 +10,31 @@ use pi_auth::pki::Description;
 use pi_cluster_file::{Host, names};
 
 use super::GUIDES;
-use super::checks::Request;
 use super::keys::GATEWAY_SECRET;
-use super::objects::Objects;
 use super::release::Release;
 use crate::cluster::availability::regions_that_are_down;
 use crate::cluster::file::certificates::Verdict;
-use crate::cluster::file::losses::{Losses, Present};
+use crate::cluster::file::losses::{self, Present};
+use crate::cluster::findings::{Findings, Level, Override};
 use crate::cluster::workload::{config_of, text};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl Release<'_> {
-    /// Refuses what an old clone would take from the region. `cx` is the operator's.
-    pub(super) async fn check_losses(&self, rendered: &Objects, cx: &Context) -> Result {
+    /// Refuses the names and regions that an old clone would take. `cx` is the operator's.
+    pub(super) async fn check_losses(&self, found: &Findings, cx: &Context) -> Result {
         if !self.has_namespace {
             return Ok(());
         }
-        let mut losses = Losses::default();
-        losses.add_names(self.file, self.gateway(), &self.present_certificates().await?);
+        losses::check_names(self.file, self.gateway(), &self.present_certificates().await?, found);
 
         let dropped = self.dropped_regions();
         if !dropped.is_empty() {
             // A pipeline often has no route to the gateways. Their silence proves no region down.
             let down = regions_that_are_down(cx).await.unwrap_or_default();
-            dropped.difference(&down).for_each(|name| losses.add_region(name));
+            dropped.difference(&down).for_each(|name| losses::refuse_dropped_region(name, found));
         }
-        if !self.will_take_backups(rendered) && self.takes_backups().await? {
-            losses.add_backups(self.region);
-        }
-        losses.refuse()
+        Ok(())
     }
 
     /// The regions that the deployed gateways know, and that the cluster file lacks.
@@ -68,7 +63,7 @@ impl Release<'_> {
 
     /// Refuses a public certificate that clients would not accept. The operator's configuration
     /// stands for those of the clients.
-    pub(super) async fn check_certificate(&self, request: &Request<'_>, cx: &Context) -> Result {
+    pub(super) async fn check_certificate(&self, found: &Findings, cx: &Context) -> Result {
         let (file, gateway, cx) = (self.file, self.gateway(), &self.file.operator_context(cx));
         let (chain, path) =
             (file.user_certificate(gateway), file.user_certificate_path(gateway).unwrap_or_default());
@@ -77,10 +72,10 @@ impl Release<'_> {
         };
 
         let present = self.present_certificates().await?;
-        let is_guarded = !request.is_forced && file.changed_public_chain(gateway, &present).is_some();
-        if is_guarded {
-            file.check_verifiable(gateway, &present, cx)?;
-            self.check_jobs_can_connect(&chain, path)?;
+        let is_changed = file.changed_public_chain(gateway, &present).is_some();
+        if is_changed {
+            file.check_verifiable(gateway, &present, found, cx)?;
+            self.check_jobs_can_connect(&chain, path, found);
         } else if self.leader.is_err() {
             // The configured CAs may be the reason that the region has not answered.
             return Ok(());
@@ -88,39 +83,40 @@ impl Release<'_> {
 
         let names = [&gateway.host].into_iter().chain(&file.cluster.gateway_names).map(Host::as_str);
         match Verdict::of(&cas, &chain, &Vec::from_iter(names)) {
-            Verdict::Trusted => Ok(()),
             Verdict::Refused(cause) => {
-                Err(Failure::local(format!("clients would refuse {path}: {cause}")).no_effect().advise(
+                let refusal = Failure::local(format!("clients would refuse {path}: {cause}")).advise(
                     "Correct the certificate, or put back the one that the gateways use, with its key. Then \
                      repeat the command",
-                ))
+                );
+                // Only the region's answer shows that the configured CAs are right.
+                let doubtful = Level::RefuseUnless(Override::Force, "public certificate");
+                found.add(if self.leader.is_ok() { Level::Refuse } else { doubtful }, refusal);
             }
-            Verdict::Unverifiable => {
-                cx.warn(&format!(
-                    "cannot check whether clients accept {path}, because the configuration of `pi` has only the \
-                     cluster's own CA ({GUIDES}/keys-and-certificates.md)"
-                ));
-                Ok(())
-            }
+            Verdict::Unverifiable if !is_changed => found.warn(format!(
+                "cannot check whether clients accept {path}, because the configuration of `pi` has only the \
+                 cluster's own CA ({GUIDES}/keys-and-certificates.md)"
+            )),
+            Verdict::Unverifiable | Verdict::Trusted => {}
         }
+        Ok(())
     }
 
     /// The chart's Jobs trust only the cluster's CA, and a gateway prefers its public certificate.
-    fn check_jobs_can_connect(&self, chain: &str, path: &str) -> Result {
-        let Some(kubernetes) = &self.region.kubernetes else { return Ok(()) };
+    fn check_jobs_can_connect(&self, chain: &str, path: &str, found: &Findings) {
+        let Some(kubernetes) = &self.region.kubernetes else { return };
         let host = kubernetes.gateway_host().to_string();
         let has_host = Description::first(chain).is_some_and(|it| names::lost([&host], &it.names).is_none());
         if !has_host || self.file.own_cas().is_some_and(|cas| cas.check(chain, &[]).is_ok()) {
-            return Ok(());
+            return;
         }
-        Err(Failure::local(format!(
+        let refusal = Failure::local(format!(
             "{path} is valid for {host}, which the chart's Jobs dial. They trust only the cluster's CA, so \
              no later upgrade would reach a node"
         ))
-        .no_effect()
         .advise(format!(
             "Get a certificate without that name ({GUIDES}/kubernetes-keys.md#use-a-public-certificate), or \
              add --force"
-        )))
+        ));
+        found.refuse_unless(Override::Force, "Jobs' connection", refusal);
     }
 }

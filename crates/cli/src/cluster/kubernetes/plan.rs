@@ -6,12 +6,13 @@ use pi_cluster_file::Region;
 use serde_json::Value;
 
 use super::chart::Overrides;
-use super::checks::{Checked, EarlierKeys, Request};
+use super::checks::{Checked, Command, Request};
 use super::kubectl::Kubectl;
 use super::objects::{Change, JOB, Objects, STATEFUL_SET};
 use super::release::{self, Release};
 use super::{GUIDES, admission, keys};
 use crate::cluster::file::{ClusterFile, issuers, versions};
+use crate::cluster::findings::Findings;
 use crate::cluster::options::DeployArgs;
 use crate::cluster::preview::Preview;
 use crate::cluster::workload::{annotation, image, pod_spec, text};
@@ -27,13 +28,14 @@ pub(super) struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Runs the checks, and changes nothing.
+    /// Runs all checks, for a dry run and a real one.
     pub(super) async fn check(
         file: &'a ClusterFile<'a>,
         region: &'a Region,
         kubectl: Kubectl,
         args: &DeployArgs,
         preview: &Preview,
+        found: &Findings,
         cx: &Context,
     ) -> Result<Self> {
         let release = Release::open(file, region, kubectl, &args.kubernetes, preview, cx).await?;
@@ -47,47 +49,41 @@ impl<'a> Plan<'a> {
         let hold = (!args.hold.is_empty()).then(|| BTreeSet::from_iter(args.hold.iter().copied()));
         if hold.is_some() {
             release.check_may_hold()?;
+        } else {
+            release.check_members(found);
+            release.check_may_end_hold(found).await;
         }
-        let request = Request {
-            preview,
-            overrides: Overrides { hold, gateway_image: None },
-            earlier_keys: if args.step_back { EarlierKeys::StepBack } else { EarlierKeys::Refuse },
-            takes_over: args.take_over,
-            is_forced: args.force,
-        };
-        let checked = release.check(&request, cx).await?;
 
-        if args.hold.is_empty() {
-            args.unless_forced(release.check_may_end_hold(cx).await, cx)?;
-        }
+        // These come first, because they also work if the chart does not render.
         let operator = release::operator_context(file, preview, cx);
-        let losses = release.check_losses(&checked.rendered, operator.as_ref().unwrap_or(cx)).await;
-        args.unless_forced(losses, cx)?;
-
+        found.keep_error(release.check_losses(found, operator.as_ref().unwrap_or(cx)).await);
         if let (Ok(_), Some(cx)) = (&release.leader, &operator) {
-            versions::check(file, region, cx).await?;
-            issuers::check(file, region, &issuers::of_region(region), cx).await?;
+            versions::check(file, region, found, cx).await;
+            issuers::check(file, region, &issuers::of_region(region), found, cx).await;
         }
 
-        if let (Err(cause), true) = (&release.leader, release.is_formed() && args.hold.is_empty()) {
-            cx.warn(&format!("the file was not compared with region {}: {cause}", region.name));
-        }
+        let overrides = Overrides { hold, gateway_image: None };
+        let checked =
+            release.check(&Request { preview, overrides, command: Command::Deploy }, found, cx).await?;
+        release.check_backups_continue(&checked.rendered, found).await;
+
         let secrets = keys::changed_secrets(&release.kubectl, region, preview.dir()).await?;
         let this = Self { release, checked, secrets };
-        this.check_obstacles(args, cx).await?;
+        this.check_obstacles(found).await;
         Ok(this)
     }
 
     /// Refuses a change that Kubernetes would not accept. It only warns if the run changes nothing,
     /// or only renews certificates: the servers load new Secrets even if the upgrade then fails.
-    async fn check_obstacles(&self, args: &DeployArgs, cx: &Context) -> Result {
+    async fn check_obstacles(&self, found: &Findings) {
         let change = admission::Change { held: None, wanted: &self.checked.rendered, secrets: &self.secrets };
-        let answers = self.release.ask_kubernetes(&change, cx).await;
+        let answers = self.release.ask_kubernetes(&change, found).await;
+        let Some(mut finding) = self.release.finding_of(&answers.obstacles) else { return };
 
         // With GitOps, an unchanged Secret and unchanged nodes do not show that nothing changes.
         let is_compared = !self.secrets.is_empty() || self.checked.by_helm.is_some();
-        let is_renewal = is_compared && !answers.changes_pods && self.changed_objects().is_empty();
-        self.release.refuse_obstacles(&answers.obstacles, args.force || is_renewal, cx)
+        finding.blocks_repair |= is_compared && !answers.changes_pods && self.changed_objects().is_empty();
+        found.push(finding);
     }
 
     /// `--dry-run`: prints what would change.

@@ -28,20 +28,21 @@ use pi_types::terminal::shell_path;
 
 use self::data::Reports;
 use super::chart::Overrides;
-use super::checks::{Checked, EarlierKeys, Request};
+use super::checks::{Checked, Command, Request};
 use super::objects::{CLAIM, Objects};
 use super::progress::Look;
 use super::release::{Applier, Release};
 use super::{GUIDES, interrupt, place};
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::file::{ClusterFile, record};
+use crate::cluster::findings::Findings;
 use crate::cluster::generator::{self, Generator};
 use crate::cluster::options::RestoreArgs;
 use crate::cluster::preview::Preview;
 use crate::cluster::restore::advice::{Advice, Knowledge};
 use crate::cluster::restore::consequences::Consequences;
 use crate::cluster::restore::damage::Damage;
-use crate::cluster::restore::revocations::{OldRegion, Revocations, check_forced};
+use crate::cluster::restore::revocations::{OldRegion, Revocations, refuse_unsaved};
 use crate::cluster::restore::{generate_options, goes_on, read_backup, seed, undo};
 use crate::cluster::workload::pod_name;
 use crate::context::Context;
@@ -186,26 +187,31 @@ impl Restore<'_> {
     }
 
     /// Runs the checks of `deploy` for a release that holds these nodes.
-    async fn check(&self, hold: BTreeSet<u64>, preview: &Preview, cx: &Context) -> Result<Checked> {
-        let request = Request {
-            preview,
-            overrides: Overrides { hold: Some(hold), gateway_image: None },
-            earlier_keys: EarlierKeys::Restore,
-            takes_over: self.args.take_over,
-            is_forced: self.args.force,
-        };
-        self.release.check(&request, cx).await
+    async fn check(
+        &self,
+        hold: BTreeSet<u64>,
+        preview: &Preview,
+        found: &Findings,
+        cx: &Context,
+    ) -> Result<Checked> {
+        let overrides = Overrides { hold: Some(hold), gateway_image: None };
+        self.release.check(&Request { preview, overrides, command: Command::Restore }, found, cx).await
     }
 
     /// Replaces the old region by the backup, in the five steps above.
     async fn start(&self, preview: Preview, cx: &Context) -> Result {
         let Release { file, region, .. } = self.release;
         let held = BTreeSet::from([self.first]);
-        let checked = self.check(held.clone(), &preview, cx).await?;
-        self.check_obstacles(&checked.rendered, &preview, cx).await?;
+        let found = Findings::default();
+        let checked = self.check(held.clone(), &preview, &found, cx).await;
+        if let Ok(checked) = &checked {
+            found.keep_error(self.check_obstacles(&checked.rendered, &preview, &found).await);
+        }
         drop(preview);
+        let (old, revision) = self.check_old_region(&found, cx).await;
+        let checked = found.settle(checked, &self.args.overrides(), cx)?;
 
-        let old = self.print_consequences(cx).await?;
+        self.print_consequences(old, revision, cx);
         if !goes_on(region, self.args, cx)? {
             return Ok(());
         }
@@ -231,14 +237,16 @@ impl Restore<'_> {
     /// Finishes an earlier run that has restored the data.
     async fn resume(&self, cx: &Context) -> Result {
         cx.note(&self.advice.earlier_run());
-        self.check(BTreeSet::new(), &self.generator.preview(&generator::repair_options()).await?, cx).await?;
+        let (found, options) = (Findings::default(), generator::repair_options());
+        let checked = self.check(BTreeSet::new(), &self.generator.preview(&options).await?, &found, cx).await;
+        found.settle(checked, &self.args.overrides(), cx)?;
         if cx.dry_run.is_set() {
             cx.line(format!("region/{} is already restored (dry run)", self.release.region.name));
             return Ok(());
         }
 
         self.change(cx, async {
-            self.generator.generate(&generator::repair_options(), cx).await?;
+            self.generator.generate(&options, cx).await?;
             self.release.apply_secrets(cx).await?;
             self.finish(" by an earlier run", cx).await.map(|()| Knowledge::Partial)
         })
@@ -276,17 +284,15 @@ impl Restore<'_> {
         outcome.and_then(|()| self.damage.get().check(region))
     }
 
-    /// Prints where the restore acts, what is lost and what comes back. Refuses a region whose
-    /// pods are ready, but that cannot be saved.
-    async fn print_consequences(&self, cx: &Context) -> Result<OldRegion> {
-        let Release { file, region, kubectl, has_namespace, leader, .. } = &self.release;
-        let name = &region.name;
-        let old_nodes = self.old_nodes();
+    /// Refuses a region whose pods are ready, but that cannot be saved. Returns its state, and the
+    /// highest revision that its nodes report.
+    async fn check_old_region(&self, found: &Findings, cx: &Context) -> (OldRegion, Option<u64>) {
+        let Release { file, region, leader, .. } = &self.release;
 
         // Without a leader, a single node may still answer.
         let operator = file.operator_context(cx);
         let mut revision = None;
-        if !old_nodes.is_empty() && ClusterFile::is_configured(&operator) {
+        if !self.old_nodes().is_empty() && ClusterFile::is_configured(&operator) {
             let status = FileRegion::brief_status(file, region, &operator).await.flatten();
             revision =
                 status.iter().flat_map(|it| &it.nodes).flat_map(|it| &it.status).map(|it| it.revision).max();
@@ -296,7 +302,7 @@ impl Restore<'_> {
             && !answers
             && self.release.serves()
         {
-            check_forced(region, self.args, cause)?;
+            refuse_unsaved(region, cause, found);
         }
 
         let old = match answers {
@@ -304,6 +310,13 @@ impl Restore<'_> {
             true => OldRegion::Answers,
             false => OldRegion::Silent,
         };
+        (old, revision)
+    }
+
+    /// Prints where the restore acts, what is lost and what comes back.
+    fn print_consequences(&self, old: OldRegion, revision: Option<u64>, cx: &Context) {
+        let Release { region, kubectl, has_namespace, leader, .. } = &self.release;
+        let (name, old_nodes) = (&region.name, self.old_nodes());
         let stopping = format!("The nodes {old_nodes:?} stop. Their volumes stay.");
         let ready = if self.release.serves() { ", although it has ready pods" } else { "" };
         let if_silent = &leader.as_ref().err().map(|cause| format!("{ready}: {cause}")).unwrap_or_default();
@@ -311,7 +324,9 @@ impl Restore<'_> {
         cx.line(format!("The restore replaces region {name} in {kubectl}."));
         let (backup, stopping) = (&self.backup, (!old_nodes.is_empty()).then_some(stopping));
         Consequences { region, backup, old, revision, stopping, if_silent }.print(cx);
-        if answers && let Applier::GitOps = self.release.applier {
+        if old != OldRegion::Silent
+            && let Applier::GitOps = self.release.applier
+        {
             cx.line(
                 "Its changes between that backup and your commit stay only on the old volumes, except for the \
                  revocations made while this command waits."
@@ -324,7 +339,6 @@ impl Restore<'_> {
                  have survived, and what else it had: {GUIDES}/kubernetes-backups.md#if-the-namespace-is-lost"
             ));
         }
-        Ok(old)
     }
 
     /// Step 5. `when` ends the line that reports the success.

@@ -14,10 +14,10 @@ use super::GUIDES;
 use super::kubectl::NODE_CONFIG;
 use super::objects::POD;
 use super::release::{Applier, Release};
+use crate::cluster::findings::{Findings, Override};
 use crate::cluster::pi_region;
 use crate::cluster::program::CALL_TIMEOUT;
 use crate::cluster::workload::{is_held, pod_name};
-use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 const ACCEPT_LOSS: &str = "--accept-loss";
@@ -45,10 +45,10 @@ impl Survey {
 
 impl Release<'_> {
     /// Refuses to end a hold after which the region could not serve.
-    pub(super) async fn check_may_end_hold(&self, cx: &Context) -> Result {
+    pub(super) async fn check_may_end_hold(&self, found: &Findings) {
         let held = self.objects.held_nodes();
         if held.is_empty() || self.serves() {
-            return Ok(());
+            return;
         }
 
         let mut pods = self.objects.of_nodes(POD);
@@ -60,10 +60,10 @@ impl Release<'_> {
             match self.ask_for_volume(pod).await {
                 Ok(Volume::Empty) => {}
                 Ok(Volume::Unrecovered) => _ = unrecovered.insert(id),
-                Ok(Volume::Usable) => return Ok(()),
+                Ok(Volume::Usable) => return,
                 Err(cause) => {
-                    cx.warn(&format!("cannot check that the held node {id} can start the region: {cause}"));
-                    return Ok(());
+                    return found
+                        .warn(format!("cannot check that the held node {id} can start the region: {cause}"));
                 }
             }
         }
@@ -74,9 +74,8 @@ impl Release<'_> {
             let cause = format!(
                 "the held nodes {ids:?} are not recovered yet, so the region could not elect a leader"
             );
-            return Err(Failure::local(cause)
-                .no_effect()
-                .advise(format!("Take these steps, or end the hold anyway with --force:\n- {steps}")));
+            let advice = format!("Take these steps, or end the hold anyway with --force:\n- {steps}");
+            return found.refuse_unless(Override::Force, "hold", Failure::local(cause).advise(advice));
         }
 
         let cause = format!(
@@ -85,7 +84,7 @@ impl Release<'_> {
             Vec::from_iter(held),
             self.kubectl
         );
-        Err(Failure::local(cause).no_effect().advise(format!(
+        let refusal = Failure::local(cause).advise(format!(
             "\nTo finish a restore: `pi cluster restore -f {} -r {} BACKUP`. To abandon it: \
              {GUIDES}/backups.md#abandon-a-restore-in-kubernetes\n\
              For a recovery, hold a node that has its data: {}\n\
@@ -93,7 +92,8 @@ impl Release<'_> {
             self.file.quoted_path(),
             self.region.name,
             self.deploy(" --hold ID")
-        )))
+        ));
+        found.refuse_unless(Override::Force, "hold", refusal);
     }
 
     async fn ask_for_volume(&self, pod: &Value) -> Result<Volume> {

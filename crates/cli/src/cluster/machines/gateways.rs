@@ -35,6 +35,7 @@ use pi_cluster_file::{Gateway, Host, Region};
 use self::probe::Probe;
 use crate::cluster::file::ClusterFile;
 use crate::cluster::file::region::FileRegion;
+use crate::cluster::findings::{Findings, Level};
 use crate::cluster::wait::POLL_EVERY;
 use crate::config;
 use crate::context::Context;
@@ -189,17 +190,16 @@ impl<'a> Gateways<'a> {
         Err(cause)
     }
 
-    /// Refuses a public certificate that would break a serving gateway.
-    pub(super) async fn check_certificates(&self, cx: &Context) -> Result {
+    /// Adds a finding of this `level` for each serving gateway that its public certificate would
+    /// break.
+    pub(super) async fn check_certificates(&self, level: Level, found: &Findings, cx: &Context) {
+        let advice = "\nCorrect the certificate, or put back the one that the gateways use, with its key. \
+                      Then repeat the command";
         for (gateway, state) in self.all().filter(|(_, state)| !state.served.is_empty()) {
-            self.probe.check_certificate(gateway, state, cx).await.map_err(|failure| {
-                Failure::local(format!(
-                    "{failure}\nCorrect the certificate, or put back the one that the gateways use, with its key. \
-                     Then repeat the command"
-                ))
-            })?;
+            if let Err(failure) = self.probe.check_certificate(gateway, state, cx).await {
+                found.add(level, failure.advise(advice));
+            }
         }
-        Ok(())
     }
 
     /// Starts the turn of an unchanged gateway that serves nothing, or whose systemd unit has

@@ -22,7 +22,7 @@ use pi_cluster_file::layout::HOSTS;
 
 use super::gateways::Gateways;
 use super::pi_region::Installed;
-use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Unit};
+use super::ssh::{GATEWAY, Machine, NODE, Outcomes, Unit};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::generator::Generator;
 use crate::cluster::preview::Preview;
@@ -156,32 +156,6 @@ impl<'a> Installer<'a> {
         Ok(installed)
     }
 
-    /// Generates with a copy of `keys`, and lets every machine check its file. Changes nothing.
-    /// Returns what each machine would change.
-    pub(super) async fn preview(
-        &self,
-        options: &[OsString],
-        install: &InstallOptions<'_>,
-        cx: &Context,
-    ) -> Result<BTreeMap<&'a Host, Printed>> {
-        let preview = self.generator.preview(options).await?;
-        preview.show_warnings(cx);
-
-        let work = async |machine| install.run(machine, &preview.dir().join(HOSTS), &["--dry-run"]).await;
-        ssh::on_each(self.file.machines(), cx, work).await
-    }
-
-    /// What one machine would do with its previewed file. `None` if it does not answer, or refuses.
-    pub(super) async fn dry_run(
-        &self,
-        host: &Host,
-        preview: &Preview,
-        install: &InstallOptions<'_>,
-    ) -> Option<Installed> {
-        let printed = install.run(self.file.machine(host), &preview.dir().join(HOSTS), &["--dry-run"]).await;
-        printed.ok().as_ref().map(Installed::parse)
-    }
-
     /// Fails if a node still has a seal key that the command should have taken from it.
     pub(super) fn check_seal_keys_are_gone(&self) -> Result {
         let machines = self.keeps_seal_key.borrow();
@@ -210,6 +184,11 @@ impl<'a> Installer<'a> {
 }
 
 impl InstallOptions<'_> {
+    /// Lets a machine check its previewed file, and returns what it would change.
+    pub(super) async fn dry_run(&self, machine: Machine<'_>, preview: &Preview) -> Result<Printed> {
+        self.run(machine, &preview.dir().join(HOSTS), &["--dry-run"]).await
+    }
+
     /// Runs `pi-region install` on a machine, with its file from the directory `hosts` as standard
     /// input. `more` has further arguments.
     async fn run(&self, machine: Machine<'_>, hosts: &Path, more: &[&str]) -> Result<Printed> {

@@ -1,68 +1,56 @@
-//! Finds the [`Losses`] of a deployment on machines. It asks each gateway what it serves and shows,
-//! and the machines what they have installed. One that does not answer refuses nothing.
+//! Finds the [`losses`] of a deployment on machines. It asks each gateway what it serves and shows.
+//! A gateway or a machine that does not answer refuses nothing.
+
+use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use pi_cluster_file::{Gateway, Host, Region};
+use pi_cluster_file::{Gateway, Host};
 
 use super::gateways::running::RunningGateway;
-use super::installer::{InstallOptions, Installer};
-use crate::cluster::file::ClusterFile;
-use crate::cluster::file::losses::{Losses, backup_dirs};
-use crate::cluster::options::DeployArgs;
+use super::pi_region::Installed;
+use crate::cluster::file::{ClusterFile, losses};
+use crate::cluster::findings::Findings;
+use crate::cluster::program::Printed;
 use crate::context::Context;
 use crate::failure::Result;
 
-/// Refuses what an old clone would take from the cluster.
+/// Refuses what an old clone would take from the cluster. `previewed` has the machines' dry runs.
+/// A region and the backups end only at a restart, so only the installed files show whether an
+/// earlier run has already made that change.
 pub(super) async fn check(
-    installer: &Installer<'_>,
-    args: &DeployArgs,
-    install: &InstallOptions<'_>,
+    file: &ClusterFile<'_>,
+    previewed: &BTreeMap<&Host, Printed>,
+    found: &Findings,
     cx: &Context,
 ) -> Result {
-    let file = installer.file;
-    let gateways = in_use(file).await;
-    let mut losses = Losses::default();
-    let mut dropped: Vec<(&Host, &String)> = Vec::new();
-    for (gateway, running) in &gateways {
-        file.check_verifiable(gateway, &running.certificates, cx)?;
-        losses.add_names(file, gateway, &running.certificates);
-        let lacking = running.regions.iter().filter(|name| !file.all_regions.contains(name));
-        dropped.extend(lacking.map(|name| (&gateway.host, name)));
-    }
-
-    let is_off = |region: &&Region| backup_dirs(region).all(|dir| dir == Some(""));
-    let without_backups = Vec::from_iter(file.cluster.regions.values().filter(is_off));
-    if dropped.is_empty() && without_backups.is_empty() {
-        return losses.refuse();
-    }
-
-    // Both changes take effect at a restart. Only the installed files show whether an earlier run
-    // has already made them.
-    let preview = installer.generator.preview(&args.generate_options()).await?;
-    let dry_run = async |host| installer.dry_run(host, &preview, install).await;
-    for (host, name) in dropped {
-        if dry_run(host).await.is_some_and(|it| it.drops_region) {
-            losses.add_region(name);
+    let facts = |host: &Host| previewed.get(host).map(Installed::parse).unwrap_or_default();
+    for (gateway, running) in in_use(file).await {
+        file.check_verifiable(gateway, &running.certificates, found, cx)?;
+        losses::check_names(file, gateway, &running.certificates, found);
+        if facts(&gateway.host).drops_region {
+            let lacking = running.regions.iter().filter(|name| !file.all_regions.contains(name));
+            lacking.for_each(|name| losses::refuse_dropped_region(name, found));
         }
     }
-    for region in without_backups {
-        let nodes = join_all(region.nodes.values().map(|node| dry_run(&node.host))).await;
-        if nodes.iter().flatten().any(|it| it.changes_backup_dir) {
-            losses.add_backups(region);
+
+    for region in file.cluster.regions.values() {
+        let is_off = losses::backup_dirs(region).all(|dir| dir == Some(""));
+        if is_off && region.nodes.values().any(|node| facts(&node.host).changes_backup_dir) {
+            losses::refuse_ended_backups(region, found);
         }
     }
-    losses.refuse()
+    Ok(())
 }
 
 /// For a restore, which refuses only a public certificate that it cannot check.
-pub(super) async fn check_certificates(file: &ClusterFile<'_>, cx: &Context) -> Result {
+pub(super) async fn check_certificates(file: &ClusterFile<'_>, found: &Findings, cx: &Context) -> Result {
     if file.cluster.gateways.iter().all(|gateway| file.user_certificate(gateway).is_empty()) {
         return Ok(());
     }
-    let gateways = in_use(file).await;
-    gateways
-        .iter()
-        .try_for_each(|(gateway, running)| file.check_verifiable(gateway, &running.certificates, cx))
+    for (gateway, running) in in_use(file).await {
+        file.check_verifiable(gateway, &running.certificates, found, cx)?;
+    }
+    Ok(())
 }
 
 /// The gateways that answer, unless the cluster has no clients yet.

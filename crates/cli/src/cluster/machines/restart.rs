@@ -30,6 +30,7 @@ use crate::args;
 use crate::cluster::file::order::{self, Next, Process, Processes};
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::file::{ClusterFile, versions};
+use crate::cluster::findings::Findings;
 use crate::cluster::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -77,8 +78,11 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     let mut chosen = file.only(|_| !args.gateways);
     chosen.cluster.gateways.retain(|_| !has_regions);
 
-    let stopped = stopped_servers(&chosen, cx).await?;
-    check_statuses(file, &chosen.cluster.gateways, cx).await?;
+    let found = Findings::default();
+    let stopped = found.keep_error(stopped_servers(&chosen, cx).await).unwrap_or_default();
+    let checked = check_statuses(file, &chosen.cluster.gateways, &found, cx).await;
+    found.settle(checked, &[], cx)?;
+
     let mut gateways = Gateways::survey(file, cx).await;
     if has_regions {
         return restart_regions(&chosen, &stopped, &mut gateways, cx).await;
@@ -119,10 +123,15 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     Ok(())
 }
 
-/// Fails if `pi` is configured for another cluster, if a server is too old, or if the cluster's
-/// only gateway has refused its files, and so would not start again. A region that cannot be asked
-/// is no obstacle, because the restart may repair it.
-async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Context) -> Result {
+/// Refuses servers that are too old, and the cluster's only gateway if it has refused its files,
+/// and so would not start again. Fails if `pi` is configured for another cluster. A region that
+/// cannot be asked is no obstacle, because the restart may repair it.
+async fn check_statuses(
+    file: &ClusterFile<'_>,
+    to_restart: &[Gateway],
+    found: &Findings,
+    cx: &Context,
+) -> Result {
     let asked = file.cluster.regions.values().map(|region| FileRegion::brief_status(file, region, cx));
     for (region, answer) in file.cluster.regions.values().zip(join_all(asked).await) {
         let status = match answer.flatten() {
@@ -130,17 +139,17 @@ async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Con
             Err(failure) if failure.is_other_cluster() => return Err(failure),
             Err(_) => continue,
         };
-        versions::check(file, region, cx).await?;
+        versions::check(file, region, found, cx).await;
 
         if let [only] = to_restart
             && let Some(cause) = accepted::gateway_refusal(file, only, &status)
         {
-            return Err(Failure::local(format!(
-                "{}: the only gateway has refused its files, so it would not start again: {cause}\n\
-                 No server was restarted",
+            let refusal = Failure::local(format!(
+                "{}: the only gateway has refused its files, so it would not start again: {cause}",
                 only.host
             ))
-            .advise(format!("Remove the cause, and run `pi cluster deploy -f {}`", file.quoted_path())));
+            .advise(format!("Remove the cause, and run `pi cluster deploy -f {}`", file.quoted_path()));
+            found.refuse(refusal);
         }
     }
     Ok(())

@@ -22,6 +22,7 @@ use pi_types::terminal::shell_word;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
+use crate::cluster::findings::{Findings, Level};
 use crate::cluster::program::{self, Printed};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
@@ -316,4 +317,27 @@ pub(super) async fn on_each<'a, T>(
     work: impl AsyncFn(Machine<'a>) -> Result<T>,
 ) -> Result<BTreeMap<&'a Host, T>> {
     Outcomes::of(machines, cx, work).await.finish()
+}
+
+/// Does the `work` of a check on all machines concurrently, and returns the answers. Each failure
+/// becomes a finding of this `level`.
+pub(super) async fn check_each<'a, T>(
+    machines: impl IntoIterator<Item = Machine<'a>>,
+    level: Level,
+    found: &Findings,
+    work: impl AsyncFn(Machine<'a>) -> Result<T>,
+) -> BTreeMap<&'a Host, T> {
+    let work = &work;
+    let started = machines.into_iter().map(|machine| async move { (machine.host, work(machine).await) });
+    let outcomes: BTreeMap<_, _> =
+        futures::stream::iter(started).buffer_unordered(CONNECTIONS_MAX).collect().await;
+
+    let mut answers = BTreeMap::new();
+    for (host, outcome) in outcomes {
+        match outcome {
+            Ok(answer) => _ = answers.insert(host, answer),
+            Err(failure) => found.add(level, failure.at(host.as_str())),
+        }
+    }
+    answers
 }

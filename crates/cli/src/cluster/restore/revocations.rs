@@ -30,6 +30,7 @@ use super::listing;
 use super::undo::{self, Saved};
 use crate::cluster::availability::regions_that_are_down;
 use crate::cluster::file::ClusterFile;
+use crate::cluster::findings::{Findings, Override};
 use crate::cluster::generator::option;
 use crate::cluster::options::RestoreArgs;
 use crate::cluster::pi_region;
@@ -72,19 +73,17 @@ pub(crate) struct Amended {
 }
 
 /// Refuses to replace a region that has a leader, but cannot be saved for this `cause`.
-pub(crate) fn check_forced(region: &Region, args: &RestoreArgs, cause: &dyn Display) -> Result {
-    if args.force {
-        return Ok(());
-    }
-    Err(Failure::local(format!(
-        "region {} still has a leader, but no backup of it can be saved: {cause}\nThe region keeps running",
-        region.name
+pub(crate) fn refuse_unsaved(region: &Region, cause: &dyn Display, found: &Findings) {
+    let name = &region.name;
+    let refusal = Failure::local(format!(
+        "region {name} still has a leader, but no backup of it can be saved: {cause}"
     ))
     .advise(
-        "Remove the cause, and repeat the command. If that is impossible, for example because no operator \
-         can log in, add --force. The restore then cannot be undone, and credentials that were revoked \
-         after the backup may work again",
-    ))
+        "\nThe region keeps running. Remove the cause, and repeat the command. If that is impossible, for \
+             example because no operator can log in, add --force. The restore then cannot be undone, and \
+             credentials that were revoked after the backup may work again",
+    );
+    found.refuse_unless(Override::Force, "saved backup", refusal);
 }
 
 impl Revocations<'_> {
@@ -141,7 +140,9 @@ impl Revocations<'_> {
         let is_down =
             async || regions_that_are_down(cx).await.is_some_and(|down| down.contains(region.name.as_str()));
         if self.old == OldRegion::Serves && !is_down().await {
-            check_forced(region, args, &cause)?;
+            let found = Findings::default();
+            refuse_unsaved(region, &cause, &found);
+            found.settle(Ok(()), &args.overrides(), cx)?;
         }
         cx.warn(&format!(
             "cannot save a backup of region {}, so only an earlier backup can undo this restore: {cause}",
@@ -163,7 +164,9 @@ impl Revocations<'_> {
         }
         listed.extend(unsaved);
 
-        let (copy, report) = self.write_copy(saved.filter(|_| !args.force), &listed).await?;
+        // With `--force`, an unreadable backup that was just saved gets the warning below.
+        let required = saved.filter(|_| !args.overrides().contains(&Override::Force));
+        let (copy, report) = self.write_copy(required, &listed).await?;
         for cause in &report.unreadable {
             cx.warn(&format!("cannot look for revocations in a saved backup: {cause}"));
         }

@@ -2,6 +2,7 @@
 //! a control plane that runs no pods. `cargo xtask chart` tests the rollouts.
 
 mod admission;
+mod findings;
 mod keys;
 mod old_clone;
 mod operator;

@@ -1,6 +1,7 @@
 //! `pi cluster deploy`, `restart` and `restore`, with a real `sshd` and real servers.
 
 mod failed_calls;
+mod findings;
 mod gateways;
 mod issuers;
 mod large_drill;
@@ -277,12 +278,12 @@ async fn calls_share_a_connection_and_a_refused_login_is_quoted() {
     let cluster = &machines.cluster;
     cluster.write_file("nodes = { 1 = '@1' }").unwrap();
     run(&machines, "deploy --new", Exit::Success).await;
-    assert_eq!((machines.calls(1).len(), BTreeSet::from_iter(machines.calls(1)).len()), (2, 1));
+    assert_eq!((machines.calls(1).len(), BTreeSet::from_iter(machines.calls(1)).len()), (3, 1));
 
     // Another cluster file may lead to another site with the same addresses.
     fs::copy(cluster.file(), cluster.path("other.toml")).unwrap();
     run(&machines, "deploy -f other.toml", Exit::Success).await;
-    assert_eq!((machines.calls(1).len(), BTreeSet::from_iter(machines.calls(1)).len()), (4, 2));
+    assert_eq!((machines.calls(1).len(), BTreeSet::from_iter(machines.calls(1)).len()), (6, 2));
 
     for code in [0, 2, 142] {
         let _fault = machines.inject(1, Fault::Profile(&format!("echo Please log in as admin; exit {code}")));
@@ -296,5 +297,5 @@ async fn calls_share_a_connection_and_a_refused_login_is_quoted() {
     fs::write(&config, fs::read_to_string(&config).unwrap() + "ControlPath /absent/%C\n").unwrap();
     let earlier = machines.calls(1).len();
     run(&machines, "deploy", Exit::Success).await;
-    assert_eq!(BTreeSet::from_iter(&machines.calls(1)[earlier..]).len(), 2);
+    assert_eq!(BTreeSet::from_iter(&machines.calls(1)[earlier..]).len(), 3);
 }

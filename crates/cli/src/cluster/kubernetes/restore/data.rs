@@ -14,6 +14,7 @@ use pi_cluster_file::restore::{self, Answer, Evidence, InstalledNode, Stage};
 use serde_json::Value;
 
 use super::Restore;
+use crate::cluster::findings::{Findings, Override};
 use crate::cluster::kubernetes::kubectl::NODE_CONFIG;
 use crate::cluster::kubernetes::objects::{Objects, POD};
 use crate::cluster::kubernetes::progress::Look;
@@ -67,13 +68,18 @@ impl Restore<'_> {
     /// The stage that the pods report, and the first node's pod. With `--force`, only that pod must
     /// answer.
     async fn wait_for_reports(&self, cx: &Context) -> Result<(Stage, Value)> {
-        let (mut notes, mut found) = (RetryDeadline::new(self.release.file.wait), None);
+        let (mut notes, mut reported) = (RetryDeadline::new(self.release.file.wait), None);
+        let overrides = self.args.overrides();
         let look = async |objects: &Objects| {
             let Reports { nodes, silent } = self.ask_nodes(objects).await;
             let has_first = nodes.iter().any(|node| node.id == self.first);
-            if has_first && (silent.is_empty() || self.args.force) {
-                found = objects.named(POD, &pod_name(self.first)).map(|pod| (nodes, pod.clone()));
-                return Ok(Look::Done);
+            if has_first && (silent.is_empty() || overrides.contains(&Override::Force)) {
+                reported = objects.named(POD, &pod_name(self.first)).map(|pod| (nodes, pod.clone()));
+                let found = Findings::default();
+                for cause in silent {
+                    found.refuse_unless(Override::Force, "empty volumes", Failure::local(cause));
+                }
+                return found.settle(Ok(Look::Done), &overrides, cx);
             }
 
             // A denial does not end by itself.
@@ -90,7 +96,7 @@ impl Restore<'_> {
         };
         self.release.wait(cx, look).await?;
 
-        let (nodes, pod) = found.expect("the first node's pod has answered");
+        let (nodes, pod) = reported.expect("the first node's pod has answered");
         let evidence =
             Evidence { used_ids: BTreeSet::new(), installed: Answer::Known(nodes), serving: Vec::new() };
         Ok((restore::stage(self.release.region, &self.backup, &evidence), pod))

@@ -9,6 +9,7 @@ use pi_cluster_file::phrases::KEY_NOT_CHECKED;
 use serde_json::Value;
 
 use super::Restore;
+use crate::cluster::findings::Findings;
 use crate::cluster::kubernetes::admission::Change;
 use crate::cluster::kubernetes::chart::Overrides;
 use crate::cluster::kubernetes::helm::Lookup;
@@ -19,12 +20,17 @@ use crate::cluster::preview::Preview;
 use crate::cluster::program::CALL_TIMEOUT;
 use crate::cluster::restore::RESTORE_FACTOR;
 use crate::cluster::workload::{is_terminating, name_of, runs_node};
-use crate::context::{Context, unreadable};
+use crate::context::unreadable;
 use crate::failure::{Failure, Result};
 
 impl Restore<'_> {
     /// Refuses a restore that could not start the new nodes. `held` has its first release.
-    pub(super) async fn check_obstacles(&self, held: &Objects, preview: &Preview, cx: &Context) -> Result {
+    pub(super) async fn check_obstacles(
+        &self,
+        held: &Objects,
+        preview: &Preview,
+        found: &Findings,
+    ) -> Result {
         let release = &self.release;
 
         // The chart's templates would compare the second release with the old nodes.
@@ -33,12 +39,15 @@ impl Restore<'_> {
         let secrets = keys::changed_secrets(&release.kubectl, release.region, preview.dir()).await?;
         let change = Change { held: Some(held), wanted: &wanted, secrets: &secrets };
 
-        let mut obstacles = release.ask_kubernetes(&change, cx).await.obstacles;
+        let mut obstacles = release.ask_kubernetes(&change, found).await.obstacles;
         // A pod on a lost machine would delay the restore of a region that is down.
         if release.serves() {
             obstacles.extend(self.try_old_pods().await);
         }
-        release.refuse_obstacles(&obstacles, self.args.force, cx)
+        if let Some(finding) = release.finding_of(&obstacles) {
+            found.push(finding);
+        }
+        Ok(())
     }
 
     /// Why no running old pod can do what the held pod must do later. One machine may be

@@ -27,6 +27,7 @@ use super::super::pi_region;
 use super::readiness::{self, ANSWER_TIMEOUT};
 use super::running::{Running, members};
 use crate::cluster::file::{ClusterFile, record};
+use crate::cluster::findings::Findings;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -42,7 +43,7 @@ pub(super) struct OldNodes<'a> {
 }
 
 /// What is at the address of an old node.
-enum Found {
+enum AtAddress {
     Nothing,
     /// A server of another cluster or region. It keeps running.
     Foreign,
@@ -93,14 +94,19 @@ impl<'a> OldNodes<'a> {
         join_all(hosts.into_iter().map(|host| readiness::ask(self.file, host))).await.contains(&Some(true))
     }
 
-    /// Looks at the machines that had an old node, but get no new one. Fails if a node runs there
-    /// that the restore must not stop, or cannot stop.
-    pub(super) async fn on_other_machines(&self, backup: &Backup, cx: &Context) -> Result<BTreeSet<Host>> {
+    /// Looks at the machines that had an old node, but get no new one. Refuses a node there that
+    /// the restore cannot stop, and fails if it must not stop one.
+    pub(super) async fn on_other_machines(
+        &self,
+        backup: &Backup,
+        found: &Findings,
+        cx: &Context,
+    ) -> Result<BTreeSet<Host>> {
         let other_hosts = self.other_hosts();
         let look = async |(id, address): &(u64, String)| {
             let host = host_of(address).filter(|host| other_hosts.contains(host))?;
-            let found = self.look_at(*id, address, &host, backup, cx).await;
-            Some((*id, address.clone(), host, found))
+            let seen = self.look_at(*id, address, &host, backup, found).await;
+            Some((*id, address.clone(), host, seen))
         };
         let all = Vec::from_iter(join_all(self.nodes.iter().map(&look)).await.into_iter().flatten());
 
@@ -108,29 +114,29 @@ impl<'a> OldNodes<'a> {
         // node by hand, which in a trial would stop production.
         let running = all
             .iter()
-            .filter(|(.., it)| matches!(it, Found::Own { is_running: true } | Found::Unstoppable(_)));
+            .filter(|(.., it)| matches!(it, AtAddress::Own { is_running: true } | AtAddress::Unstoppable(_)));
         self.check_not_a_trial(running.map(|(_, address, host, _)| (address, host)).collect(), cx).await?;
 
         let mut elsewhere = BTreeSet::new();
-        for (id, address, host, found) in all {
-            match found {
-                Found::Nothing => {}
-                Found::Own { .. } => _ = elsewhere.insert(host),
-                Found::Foreign => {
-                    cx.warn(&format!(
+        for (id, address, host, seen) in all {
+            match seen {
+                AtAddress::Nothing => {}
+                AtAddress::Own { .. } => _ = elsewhere.insert(host),
+                AtAddress::Foreign => {
+                    found.warn(format!(
                         "the server at {address} has another CA or region than node {id}, and keeps running"
                     ));
                 }
-                Found::Unstoppable(cause) => {
-                    return Err(Failure::local(format!(
+                AtAddress::Unstoppable(cause) => {
+                    let refusal = Failure::local(format!(
                         "a server answers at {address}, the address of the old node {id}, and this command \
                          cannot stop it: {cause}"
                     ))
-                    .no_effect()
                     .advise(format!(
                         "If it is the old node, run `systemctl disable --now pi-region` on {host}, and \
                          repeat the command"
-                    )));
+                    ));
+                    found.refuse(refusal);
                 }
             }
         }
@@ -139,7 +145,14 @@ impl<'a> OldNodes<'a> {
 
     /// Finds out what runs at an old node's Raft address. There are three sources: the machine over
     /// `ssh`, the region's own report, and a connection to the address.
-    async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
+    async fn look_at(
+        &self,
+        id: u64,
+        address: &str,
+        host: &Host,
+        backup: &Backup,
+        found: &Findings,
+    ) -> AtAddress {
         let installed = pi_region::installed_node(self.file.machine(host)).await;
         // A node that the region reports as running never counts as stopped, absent or foreign.
         let is_reported = self.running.has_node(id);
@@ -148,11 +161,11 @@ impl<'a> OldNodes<'a> {
             && node.belongs_to(backup)
             && self.region.removed.contains(&node.id)
         {
-            return Found::Own { is_running: is_reported || self.may_listen(address, host).await };
+            return AtAddress::Own { is_running: is_reported || self.may_listen(address, host).await };
         }
 
         // `ssh` has failed, or has not found the old node. So it can stop no server there.
-        let unstoppable = Found::Unstoppable(match &installed {
+        let unstoppable = AtAddress::Unstoppable(match &installed {
             Ok(_) => "it is not that node any more".to_owned(),
             Err(failure) => failure.to_string(),
         });
@@ -162,13 +175,13 @@ impl<'a> OldNodes<'a> {
 
         let Some(connection) = self.connect_as_first_node(address).await else {
             if installed.is_err() {
-                cx.warn(&format!(
+                found.warn(format!(
                     "cannot reach the old node {id} on {host}. Make sure that it never starts again"
                 ));
             }
-            return Found::Nothing;
+            return AtAddress::Nothing;
         };
-        if self.is_foreign(connection).await { Found::Foreign } else { unstoppable }
+        if self.is_foreign(connection).await { AtAddress::Foreign } else { unstoppable }
     }
 
     /// Only a refused connection shows that a server is stopped: a timeout may be a firewall's.

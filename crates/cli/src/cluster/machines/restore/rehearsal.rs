@@ -17,69 +17,10 @@ use pi_types::duration::span;
 use super::super::pi_region::has_checked_key;
 use super::super::ssh::{self, Machine, NODE};
 use super::source::{Replaced, Source, with_restore_timeout};
+use crate::cluster::findings::{Finding, Findings, Level};
 use crate::cluster::pi_region;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-
-/// What the rehearsal has shown about one machine.
-enum Finding {
-    Opened(Opened),
-    WrongKey(String),
-    /// The rehearsal has failed, or sudo forbids `runuser`.
-    Failed(String),
-    /// The KMS does not answer this machine, but answers a serving old node.
-    PluginFails(String),
-    /// The KMS does not answer, and may be down.
-    KmsSilent(String),
-    /// The machine's `pi-region` cannot rehearse.
-    TooOld,
-}
-
-/// What a finding means for the restore, with the text for the operator.
-#[derive(Debug)]
-enum Verdict {
-    Pass(String),
-    Warn(String),
-    Refuse(String),
-}
-
-impl Finding {
-    fn verdict(self, old: &Replaced) -> Verdict {
-        use Verdict::{Pass, Refuse, Warn};
-
-        match self {
-            Self::Opened(opened) => {
-                let text = format!("the rehearsal {}", describe_counts(opened));
-                if opened.unreadable == 0 { Pass(text) } else { Warn(text) }
-            }
-            Self::WrongKey(cause) => {
-                Refuse(format!("{cause}. Bring that key back, or choose another backup"))
-            }
-            Self::Failed(cause) if old.is_serving => Refuse(format!("the rehearsal failed: {cause}")),
-            Self::Failed(cause) => {
-                Warn(format!("the rehearsal failed, so the restore may fail too: {cause}"))
-            }
-            Self::PluginFails(cause) => {
-                Refuse(format!("{cause}. The KMS answers an old node, so check its plugin on this machine"))
-            }
-            Self::KmsSilent(cause) => Warn(format!(
-                "the rehearsal opened no payload, and neither can the restored node yet: {cause}"
-            )),
-            Self::TooOld => Refuse(ssh::too_old().to_string()),
-        }
-    }
-}
-
-impl Verdict {
-    fn report(self, host: &Host, cx: &Context) -> Result {
-        match self {
-            Self::Pass(text) => cx.line(format!("{host}: {text}")),
-            Self::Warn(text) => cx.warn(&format!("{host}: {text}")),
-            Self::Refuse(text) => return Err(Failure::local(text)),
-        }
-        Ok(())
-    }
-}
 
 impl<'a> Source<'a> {
     /// `--drill`: succeeds only if every payload opens.
@@ -103,43 +44,44 @@ impl<'a> Source<'a> {
     }
 
     /// Rehearses on every node's machine, because each must hold and decrypt the data in the end.
-    pub(super) async fn rehearse(&self, old: &Replaced, cx: &Context) -> Result {
+    pub(super) async fn rehearse(&self, old: &Replaced, found: &Findings, cx: &Context) -> Result {
         let requests = self.requests().await?;
         let work = async |machine: Machine<'_>| {
             let host = machine.host;
-            self.examine(machine, &requests, old).await?.verdict(old).report(host, cx)?;
+            let refuse = |text: String| found.refuse(Failure::local(text).at(host.as_str()));
+            match self.rehearse_on(machine, &requests).await {
+                Ok(Some(Rehearsal::Restored(opened))) => {
+                    let text = format!("{host}: the rehearsal {}", describe_counts(opened));
+                    if opened.unreadable == 0 { cx.line(text) } else { found.warn(text) }
+                }
+                Ok(Some(Rehearsal::WrongKey(cause))) => {
+                    refuse(format!("{cause}. Bring that key back, or choose another backup"));
+                }
+                Ok(Some(Rehearsal::KeyUnavailable(cause))) => {
+                    if old.is_serving && self.opens_on_old_node(old).await? {
+                        refuse(format!(
+                            "{cause}. The KMS answers an old node, so check its plugin on this machine"
+                        ));
+                    } else {
+                        found.warn(format!(
+                            "{host}: the rehearsal opened no payload, and neither can the restored node yet: {cause}"
+                        ));
+                    }
+                }
+                Ok(None) => refuse(ssh::too_old().to_string()),
+                Err(cause) => found.push(failed(host, &cause, old)),
+            }
 
             // Only the first machine runs the real restore, for which sudo must allow `runuser`.
             if host == self.machines()[0].host
                 && let Err(cause) = self.try_runuser(machine).await
             {
-                Finding::Failed(cause.to_string()).verdict(old).report(host, cx)?;
+                found.push(failed(host, &cause, old));
             }
             Ok(())
         };
-
-        let done = ssh::on_each(self.machines(), cx, work).await;
-        done.map(drop).map_err(|failure| Failure::local(format!("{failure}. No node was stopped")))
-    }
-
-    /// Rehearses on one machine. If that does not try the key, it asks the old nodes, and fails if
-    /// they find the key wrong.
-    async fn examine(
-        &self,
-        machine: Machine<'_>,
-        requests: &BTreeMap<&Host, String>,
-        old: &Replaced,
-    ) -> Result<Finding> {
-        Ok(match self.rehearse_on(machine, requests).await {
-            Err(failure) => Finding::Failed(failure.to_string()),
-            Ok(Some(Rehearsal::Restored(opened))) => Finding::Opened(opened),
-            Ok(Some(Rehearsal::WrongKey(cause))) => Finding::WrongKey(cause),
-            Ok(Some(Rehearsal::KeyUnavailable(cause))) => {
-                let works_elsewhere = old.is_serving && self.opens_on_old_node(old).await?;
-                if works_elsewhere { Finding::PluginFails(cause) } else { Finding::KmsSilent(cause) }
-            }
-            Ok(None) => Finding::TooOld,
-        })
+        ssh::check_each(self.machines(), Level::Unknown, found, work).await;
+        Ok(())
     }
 
     /// Whether the KMS decrypts the backup for an old node, as a dry run of the restore on that
@@ -176,25 +118,15 @@ impl<'a> Source<'a> {
     }
 }
 
+/// An obstacle that the real restore may not meet. It is worth a try if the region is down anyway.
+fn failed(host: &Host, cause: &Failure, old: &Replaced) -> Finding {
+    let failure =
+        Failure::local(format!("{host}: the rehearsal failed, so the restore may fail too: {cause}"));
+    Finding { level: Level::Refuse, failure, blocks_repair: !old.is_serving }
+}
+
 fn describe_counts(Opened { secrets, earlier, unreadable }: Opened) -> String {
     let rest =
         if unreadable == 0 { String::new() } else { format!(", but {unreadable} payload(s) are damaged") };
     format!("opened {secrets} secret(s) and {earlier} earlier payload(s){rest}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_region_that_is_down_is_refused_only_if_the_restore_cannot_work() {
-        let down = Replaced { is_serving: false, hosts: Vec::new() };
-        let refuses = |finding: Finding| matches!(finding.verdict(&down), Verdict::Refuse(_));
-
-        assert!(refuses(Finding::WrongKey(String::new())));
-        assert!(refuses(Finding::TooOld));
-        assert!(!refuses(Finding::Failed(String::new())));
-        assert!(!refuses(Finding::KmsSilent(String::new())));
-        assert!(!refuses(Finding::Opened(Opened { unreadable: 1, ..Opened::default() })));
-    }
 }

@@ -48,6 +48,10 @@ async fn a_serving_region_gets_no_conflicting_file_no_hold_and_no_broken_chain()
         let for_jobs = format!("{leaf},DNS:pi-gateway.pi.svc");
         operator.ok(&format!("{new} -subj /CN=leaf -keyout keys/user.key -out user.crt -CA root.crt -CAkey ~/root.key {for_jobs}")).await;
         operator.refused("deploy", &["which the chart's Jobs dial"]).await;
+        assert_has(
+            &operator.ok("deploy --dry-run --force").await,
+            &[r#"--force overrides the check "Jobs' connection""#, "no later upgrade would reach a node"],
+        );
     })
     .await;
 }

@@ -1,0 +1,51 @@
+//! The whole output of `deploy`: for a plan, for several mistakes, and for a run that overrides
+//! them.
+
+use std::fs;
+
+use pi_e2e::Exit;
+use pi_e2e::files::assert_recorded;
+use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::ssh::Machines;
+
+use super::public_certificate::{PUBLIC, create_public_certificate, trust};
+use super::{assert_changes_nothing, formed, run};
+
+/// The output of a command that changes nothing, with `@N` for the address of machine N.
+async fn output(machines: &Machines, words: &str, code: Exit) -> String {
+    let printed = assert_changes_nothing(machines, words, code).await;
+    let mask = |text: String, machine| text.replace(&machines.cluster.host(machine), &format!("@{machine}"));
+    let lines = printed.split_inclusive('\n').filter(|line| !pi_test_support::is_waiting_note(line));
+    [GATEWAY + 1, GATEWAY, 1, 2, 3].into_iter().fold(lines.collect(), mask)
+}
+
+#[tokio::test]
+async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrides() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    let text = fs::read_to_string(cluster.file()).unwrap();
+    fs::write(cluster.file(), format!("gateway_names = ['pi.invalid']\n{text}")).unwrap();
+    run(&machines, "deploy", Exit::Success).await;
+
+    let text = fs::read_to_string(cluster.file()).unwrap();
+    fs::write(cluster.file(), format!("{text}\nsettings.backup.keep = 5")).unwrap();
+    assert_recorded("machines-plan", &output(&machines, "deploy --dry-run", Exit::Success).await);
+
+    // The file loses the name and the backups, and has a certificate that `pi` cannot check.
+    create_public_certificate(&machines).await;
+    trust(&machines, "keys/ca/ca.crt").await;
+    fs::remove_file(cluster.path("trusted.crt")).unwrap();
+    fs::copy(cluster.path("chain.crt"), cluster.path("user.crt")).unwrap();
+    cluster.write_file(&format!("{THREE_NODES}\nsettings.backup.dir = ''\n{PUBLIC}")).unwrap();
+
+    let forced = output(&machines, "deploy --dry-run --force", Exit::Success).await;
+    let overridden =
+        Vec::from_iter(forced.split_inclusive('\n').filter(|line| line.starts_with("Warning: ")));
+    assert_recorded("machines-forced", &overridden.concat());
+
+    let config = cluster.root(2).join("etc/pi-region.toml");
+    fs::write(&config, fs::read_to_string(&config).unwrap() + "# by hand\n").unwrap();
+    for command in ["deploy", "deploy --dry-run"] {
+        assert_recorded("machines-refused", &output(&machines, command, Exit::Error).await);
+    }
+}
