@@ -33,6 +33,7 @@ mod preview;
 mod program;
 mod restore;
 mod rollout;
+mod sentences;
 mod status;
 mod wait;
 mod workload;

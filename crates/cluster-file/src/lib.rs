@@ -23,6 +23,7 @@ pub mod names;
 pub mod phrases;
 pub mod plan;
 mod ports;
+pub mod reports;
 pub mod restore;
 pub mod revocations;
 pub mod stages;

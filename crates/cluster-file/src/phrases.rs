@@ -1,10 +1,14 @@
-//! The phrases that `pi-region` prints and `pi cluster` looks for. A cluster's machines may have
-//! other releases than the operator's, so none of them may change.
+//! The phrases of `pi-region` that `pi cluster` knows. A cluster's machines may have other releases
+//! than the operator's, so none of them may change. A new fact belongs in [`crate::reports`].
 
 /// Starts the error for an unexpected argument or an unrecognized subcommand. clap writes it.
 pub const USAGE_ERROR: &str = "error: un";
 /// Starts the output of a `generate` that has written nothing.
 pub const NOTHING_CHANGED: &str = "Nothing changed";
+
+// Rolling upgrade from 0.15.0: its `pi` reads the phrases below, and its `pi-region` has no
+// `--json`.
+
 /// From `install`: names a gateway, directly before [`NEEDS_RESTART`].
 pub const GATEWAY_NAME: &str = "gateway";
 /// From `install`: a setting takes effect only at the server's next start.

@@ -13,6 +13,7 @@
 //! | `.set-aside/` | the data of earlier nodes, which `pi-region install --set-aside` has moved |
 //! | `restored-from` | names the backup that `pi-region restore` has filled the directory with |
 //! | `restored-amendments` | the restore's changes to credentials, until the audit trail has them |
+//! | `restored-damage` | the number of payloads that did not open in that restore |
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write};

@@ -10,7 +10,7 @@
 //! | `installer`, `accepted` | install the files, and check that the servers have loaded them |
 //! | `gateways` | change gateways one at a time, and check each as a client would |
 //! | `losses` | find what an old clone would take from the cluster |
-//! | `ssh`, `dial`, `pi_region` | run a command, reach a port, and read what `pi-region` prints |
+//! | `ssh`, `dial`, `pi_region` | run a command, reach a port, and ask a machine about its node |
 
 mod accepted;
 pub(crate) mod deploy;

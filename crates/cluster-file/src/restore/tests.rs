@@ -25,6 +25,7 @@ fn member(id: u64) -> InstalledNode {
         region: "eu".into(),
         has_joined: true,
         restored_from: None,
+        damaged: None,
         cas: ["ca".into()].into(),
     }
 }

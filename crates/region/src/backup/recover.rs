@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
+use pi_cluster_file::reports::Survey;
 use pi_health::quorum::QuorumState;
 use pi_node::config::Checked;
 use pi_raft::store::Store as _;
@@ -133,6 +134,17 @@ pub(crate) fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyh
          each other node's JSON line.\n",
         me.voters
     ))
+}
+
+/// What the node's data shows, whether or not the region needs a recovery.
+pub(crate) fn survey(config: &Checked) -> anyhow::Result<Survey> {
+    let marker = Marker::check(&config.plain.data_dir, &config.expected_marker())?;
+    if marker.rebootstrap == Some(Rebootstrap::Recover) {
+        return Ok(Survey { voters: Vec::new(), is_interrupted: true });
+    }
+
+    check_owner(&config.plain.data_dir)?;
+    Ok(Survey { voters: read_survivor(config)?.0.voters, is_interrupted: false })
 }
 
 fn read_survivor(config: &Checked) -> anyhow::Result<(Survivor, Membership)> {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use pi_cluster_file::phrases::DAMAGED;
+use pi_cluster_file::reports::Restored;
 use pi_cluster_file::restore::Opened;
 use pi_node::config::{Checked, Identity};
 use pi_node::parsers::amendments;
@@ -35,6 +36,8 @@ use crate::setup::install::MARKER_FILE;
 
 /// The file in a restored data directory with the backup's [`Contents::id`].
 pub(crate) const RESTORED_FROM_FILE: &str = "restored-from";
+/// The file beside it with the number of payloads that did not open.
+pub(crate) const DAMAGE_FILE: &str = "restored-damage";
 
 /// The members of the new group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +58,12 @@ pub(crate) struct Options {
     pub dry_run: bool,
 }
 
-/// Runs the command and returns its output.
-pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyhow::Result<String> {
+/// Runs the command, and returns its output and its report.
+pub(crate) fn restore(
+    config: &Checked,
+    input: &Input,
+    options: Options,
+) -> anyhow::Result<(String, Restored)> {
     // Verify the whole backup before writing anything.
     let contents = Contents::of(input)?;
     let about = &contents.about;
@@ -82,8 +89,9 @@ pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyh
 
     let comes_back = contents.what_comes_back(Revocations::Undone, now_ms());
     if options.dry_run {
-        check_key(config, &contents, options)?;
-        return Ok(format!("would restore {about}\n{comes_back}{NO_CHANGE_CLAUSE} (dry run)\n"));
+        let key_failure = check_key(config, &contents, options)?.err().map(|error| error.to_string());
+        let text = format!("would restore {about}\n{comes_back}{NO_CHANGE_CLAUSE} (dry run)\n");
+        return Ok((text, Restored { key_failure }));
     }
 
     // Check this first: the later errors advise stopping nodes, which would harm a live region.
@@ -98,8 +106,11 @@ pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyh
     let keyring = check_key(config, &contents, options)?;
 
     write(config, input, &contents, members.clone())?;
-    if let Some(keyring) = keyring {
-        warn_of_damage(config, &keyring);
+    // The data is already in place, so this does not fail the restore.
+    if let Ok(keyring) = &keyring
+        && let Err(error) = record_damage(config, keyring)
+    {
+        errln!("Warning: cannot check whether all payloads open: {error:#}");
     }
 
     let others: Vec<_> = members.keys().filter(|id| **id != config.identity.node_id).collect();
@@ -115,7 +126,8 @@ pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyh
              (`pi-region init`, then `pi-region serve`). A node that still has its old data cannot join"
         ),
     };
-    Ok(format!("restored {about}\n{comes_back}next: {next}\n"))
+    let key_failure = keyring.err().map(|error| error.to_string());
+    Ok((format!("restored {about}\n{comes_back}next: {next}\n"), Restored { key_failure }))
 }
 
 /// Creates the data directory from the backup, with a new Raft group of this node and `members`.
@@ -157,9 +169,13 @@ pub(crate) fn check_not_joined(config: &Checked) -> anyhow::Result<()> {
 
 /// Refuses a wrong key. Only warns if the key is unavailable: after a disaster, the key file or the
 /// KMS may return later than the disks.
-fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow::Result<Option<Keyring>> {
+fn check_key(
+    config: &Checked,
+    contents: &Contents,
+    options: Options,
+) -> anyhow::Result<Result<Keyring, key::Error>> {
     match key::check(&config.seal, &contents.inventory.seeds) {
-        Ok(keyring) => return Ok(Some(keyring)),
+        Ok(keyring) => Ok(Ok(keyring)),
         Err(error @ key::Error::Wrong { .. }) if !options.accept_wrong_key => bail!(
             "{error}. {NO_CHANGE}. Set [seal] to the key that the region had at the time of the \
              backup. With a cluster file, add the retired key \
@@ -168,23 +184,30 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
         ),
         // A dry run tells the operator whether to stop a region that may still serve.
         Err(error @ key::Error::TimedOut { .. }) if options.dry_run && !options.accept_wrong_key => {
-            return Err(error.into());
+            Err(error.into())
         }
-        Err(error) => errln!(
-            "Warning: {error}. Without the right key, the region cannot return payloads. To check it later: \
-             `pi-region backup verify --config FILE BACKUP`"
-        ),
+        Err(error) => {
+            errln!(
+                "Warning: {error}. Without the right key, the region cannot return payloads. To check it \
+                 later: `pi-region backup verify --config FILE BACKUP`"
+            );
+            Ok(Err(error))
+        }
     }
-    Ok(None)
 }
 
-/// Opens every restored payload. The data is already in place, so nothing here fails the restore.
-fn warn_of_damage(config: &Checked, keyring: &Keyring) {
-    match payloads::open_all(config, keyring) {
-        Ok(Opened { unreadable: 0, .. }) => {}
-        Ok(Opened { unreadable, .. }) => errln!("Warning: {unreadable} {DAMAGED}, and do not open"),
-        Err(error) => errln!("Warning: cannot check whether all payloads open: {error:#}"),
+/// Opens every restored payload. The count of damaged ones stays on the disk, so that a repeated
+/// `pi cluster restore` still learns it.
+fn record_damage(config: &Checked, keyring: &Keyring) -> anyhow::Result<()> {
+    let Opened { unreadable, .. } = payloads::open_all(config, keyring)?;
+    if unreadable > 0 {
+        errln!("Warning: {unreadable} {DAMAGED}, and do not open");
     }
+
+    let path = config.plain.data_dir.join(DAMAGE_FILE);
+    files::replace(&path, unreadable.to_string().as_bytes(), &|_| Ok(()))
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(())
 }
 
 /// A new Raft group id. As a UUIDv7 it sorts after the earlier ones.

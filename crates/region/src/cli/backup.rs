@@ -165,6 +165,9 @@ pub(super) struct Restore {
     /// payload, and print the result as JSON.
     #[arg(long, hide = true, conflicts_with = "dry_run")]
     rehearsal: bool,
+    /// End with a report in JSON, for `pi cluster restore`.
+    #[arg(long, hide = true)]
+    json: bool,
     /// The backup file, or `-` for standard input.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
@@ -182,7 +185,8 @@ impl Restore {
 
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
-        restore::restore(&config, &input, options).map_err(advise)
+        let (text, report) = restore::restore(&config, &input, options).map_err(advise)?;
+        Ok(if self.json { format!("{text}{}\n", serde_json::to_string(&report)?) } else { text })
     }
 
     /// Whether the backup comes from standard input.
@@ -228,6 +232,9 @@ pub(super) struct Recover {
     /// are lost.
     #[arg(long)]
     accept_loss: bool,
+    /// Only print a report in JSON, for `pi cluster deploy`.
+    #[arg(long, hide = true, conflicts_with_all = ["survivors", "accept_loss"])]
+    json: bool,
 }
 
 impl Recover {
@@ -235,6 +242,9 @@ impl Recover {
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let mode = if self.accept_loss { Mode::AcceptLoss } else { Mode::DryRun };
         let config = Checked::load(&self.config)?;
+        if self.json {
+            return Ok(serde_json::to_string(&recover::survey(&config)?)? + "\n");
+        }
         recover::recover(&config, &self.survivors, mode)
             .map_err(|error| advise_in_pod(error, &config, &self.config))
     }

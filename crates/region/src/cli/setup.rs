@@ -161,6 +161,12 @@ pub(crate) struct Install {
     /// describe rehearsal`, and then the backup.
     #[arg(long, hide = true, requires = "dry_run")]
     rehearse: bool,
+    /// Leave out the warnings that `pi cluster restore` causes itself.
+    #[arg(long, hide = true)]
+    for_restore: bool,
+    /// End with a report in JSON, for `pi cluster deploy` and `restore`.
+    #[arg(long, hide = true)]
+    json: bool,
 }
 
 impl Install {
@@ -179,10 +185,11 @@ impl Install {
             replaces_seal_keys: self.replace_seal_keys,
             steps_back: self.step_back,
             is_dry_run: self.dry_run,
+            is_for_restore: self.for_restore,
             set_aside: &self.set_aside,
         };
-        install::run(&bundle, &options, &*self.machine(&bundle)?)?;
-        Ok(String::new())
+        let report = install::run(&bundle, &options, &*self.machine(&bundle)?)?;
+        Ok(if self.json { serde_json::to_string(&report)? + "\n" } else { String::new() })
     }
 
     fn machine(&self, bundle: &Bundle) -> anyhow::Result<Box<dyn Machine>> {

@@ -17,8 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use pi_cluster_file::phrases::{GATEWAY_NAME, NEEDS_RESTART, NOT_STARTED};
+use pi_cluster_file::reports::Installed;
 use pi_node::config::{Checked, RELOADED};
 use pi_runtime::{errln, outln};
 use pi_types::phrases::NO_CHANGE_CLAUSE;
@@ -61,28 +62,55 @@ pub(crate) struct Options<'a> {
     /// Whether a step back of `pi-region rotate KEY abandon` is accepted.
     pub steps_back: bool,
     pub is_dry_run: bool,
+    /// Whether to leave out the warnings that a restore causes itself.
+    pub is_for_restore: bool,
     /// The ids of the removed nodes whose data may be set aside.
     pub set_aside: &'a [u64],
 }
 
 /// Installs and activates the servers of a bundle, and prints a line about each.
-pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine) -> Result<()> {
+pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine) -> Result<Installed> {
     let host = &bundle.host;
-    let plans = bundle.servers.iter().map(|server| Plan::new(server, options, machine));
-    let plans: Vec<_> = plans
-        .collect::<Result<_>>()
+    let plans = all(bundle.servers.iter().map(|server| Plan::new(server, options, machine)))
         .with_context(|| format!("cannot install the file of {host}, and {NO_CHANGE_CLAUSE}"))?;
 
     // Install every server even if one fails: a node without data must not block the gateway.
+    let mut report = Installed::default();
     let install = |plan: &Plan<'_>| {
         plan.report_trust(host);
         for warning in &plan.warnings {
             errln!("warning: {host}: {warning}");
         }
-        if options.is_dry_run { plan.preview(host) } else { plan.carry_out(host, machine) }
+        report.drops_region |= plan.drops_region();
+        report.keeps_seal_key |= plan.keeps_seal_key;
+        report.changes_backup_dir |= plan.changed_settings(&[]).iter().any(|key| key == "backup.dir");
+        if options.is_dry_run {
+            return plan.preview(host);
+        }
+
+        let needs_restart = plan.carry_out(host, options, machine)?;
+        match plan.server.program {
+            Program::Node => report.node_needs_restart = needs_restart,
+            Program::Gateway => report.gateway_needs_restart = needs_restart,
+        }
+        Ok(())
     };
-    let results: Vec<_> = plans.iter().map(install).collect();
-    results.into_iter().collect::<Result<()>>().with_context(|| host.clone())
+    all(plans.iter().map(install)).with_context(|| host.clone())?;
+    Ok(report)
+}
+
+/// The values of all `results`, or one error with all of their errors.
+fn all<T>(results: impl IntoIterator<Item = Result<T>>) -> Result<Vec<T>> {
+    let (mut values, mut errors) = (Vec::new(), Vec::new());
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(error) => errors.push(format!("{error:#}")),
+        }
+    }
+    errors.dedup();
+    ensure!(errors.is_empty(), errors.join(".\nAlso, "));
+    Ok(values)
 }
 
 /// The installation of one server, after all checks.
@@ -99,6 +127,8 @@ struct Plan<'a> {
     /// The files to write. An installed file that is kept is not among them.
     files: Files,
     warnings: Vec<String>,
+    /// Whether the node keeps a seal key that the file has retired.
+    keeps_seal_key: bool,
     /// `None` for a gateway.
     node: Option<(Checked, Data)>,
     /// The removed node whose data is in the new node's data directory.
@@ -133,6 +163,7 @@ impl<'a> Plan<'a> {
             key_dir,
             config_path,
             warnings: Vec::new(),
+            keeps_seal_key: false,
             node: None,
             earlier: None,
             extra_dirs: Vec::new(),
@@ -140,31 +171,34 @@ impl<'a> Plan<'a> {
         plan.files.remove(SERIAL_FILE);
 
         plan.check_same_cluster()?;
-        plan.check_cas(options)?;
-        plan.check_dates()?;
+        let mut checks = vec![plan.check_cas(options), plan.check_dates()];
         if server.program == Program::Node {
-            let config = load_node_config("the new configuration", &plan.config)?.check()?;
-            plan.earlier = EarlierNode::find(&config, plan.old_config.as_ref(), options.set_aside);
-            plan.earlier.iter().try_for_each(EarlierNode::check_movable)?;
-            let data = plan.inspect_data(&config)?;
-            plan.check_empty_node(&config, data, machine)?;
-            if data == Data::ToFormat {
-                machine.check_state_directory()?;
-            }
-
-            let is_in_unit = |dir: &Path| UNIT_DIRS.iter().any(|it| dir.starts_with(options.root.join(it)));
-            plan.extra_dirs = directories(&config).filter(|dir| !is_in_unit(dir)).cloned().collect();
-            plan.node = Some((config, data));
-            plan.check_seal_keys(options)?;
+            checks.extend([plan.check_data(options, machine), plan.check_seal_keys(options)]);
             plan.keep_names_key();
         } else {
-            plan.check_names()?;
-            plan.check_gateway_can_restart(machine)?;
+            checks.extend([plan.check_names(), plan.check_gateway_can_restart(machine)]);
         }
         if !options.takes_over {
-            plan.check_not_hand_written()?;
+            checks.push(plan.check_not_hand_written());
         }
-        Ok(plan)
+        all(checks).map(|_| plan)
+    }
+
+    /// Checks a node's configuration and its directories, and notes what they need.
+    fn check_data(&mut self, options: &Options<'_>, machine: &dyn Machine) -> Result<()> {
+        let config = load_node_config("the new configuration", &self.config)?.check()?;
+        self.earlier = EarlierNode::find(&config, self.old_config.as_ref(), options.set_aside);
+        self.earlier.iter().try_for_each(EarlierNode::check_movable)?;
+        let data = self.inspect_data(&config)?;
+        self.check_empty_node(&config, data, machine)?;
+        if data == Data::ToFormat {
+            machine.check_state_directory()?;
+        }
+
+        let is_in_unit = |dir: &Path| UNIT_DIRS.iter().any(|it| dir.starts_with(options.root.join(it)));
+        self.extra_dirs = directories(&config).filter(|dir| !is_in_unit(dir)).cloned().collect();
+        self.node = Some((config, data));
+        Ok(())
     }
 
     /// The keys whose values differ from the installed configuration's, except those in `except`.
@@ -223,7 +257,8 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    fn carry_out(&self, host: &str, machine: &dyn Machine) -> Result<()> {
+    /// Returns whether the server needs a restart.
+    fn carry_out(&self, host: &str, options: &Options<'_>, machine: &dyn Machine) -> Result<bool> {
         let program = self.server.program;
         if let Some(earlier) = &self.earlier {
             machine.disable(program)?;
@@ -255,16 +290,15 @@ impl<'a> Plan<'a> {
         ];
         outln!("{host}: {server}: {}", steps.into_iter().flatten().collect::<Vec<_>>().join(", "));
 
-        if activated == Activated::Disabled {
+        if activated == Activated::Disabled && !options.is_for_restore {
             errln!(
                 "warning: {host}: {server} {NOT_STARTED}. Unless it was removed or has \
                  data from before a restore, start it: `systemctl enable --now {}`",
                 program.name()
             );
-            return Ok(());
         }
-        if process == Process::Obsolete || activated == Activated::Started {
-            return Ok(());
+        if process == Process::Obsolete || matches!(activated, Activated::Started | Activated::Disabled) {
+            return Ok(false);
         }
         let mut pending = self.changed_settings(self.reloaded_settings());
         pending.extend(is_unit_changed.then(|| "ReadWritePaths".to_owned()));
@@ -278,7 +312,7 @@ impl<'a> Plan<'a> {
                 pending.join(", ")
             );
         }
-        Ok(())
+        Ok(!pending.is_empty())
     }
 
     /// Creates the node's directories, and formats the data directory of a new node.

@@ -274,6 +274,27 @@ async fn a_rehearsal_counts_the_payloads_that_do_not_open() {
 }
 
 #[tokio::test]
+async fn a_restore_reports_in_json_and_its_node_keeps_the_number_of_damaged_payloads() {
+    let source = Machine::new();
+    let machine = with_backup_of(&source).await;
+    let dry_run = format!("{RESTORE} --dry-run --json");
+    std::fs::remove_file(machine.path("seal-keys")).unwrap();
+    machine.assert_run(&dry_run, Exit::Success, r#"{"key_failure":"cannot check whether"#);
+    std::fs::copy(source.path("seal-keys"), machine.path("seal-keys")).unwrap();
+    machine.assert_run(&dry_run, Exit::Success, r#"{"key_failure":null}"#);
+
+    // Under another cluster's name, the seed opens, but no payload does.
+    take_again(&machine, "other", Timestamp::now(), Confirmation::Confirmed);
+    let config = std::fs::read_to_string(machine.path("node.toml")).unwrap();
+    std::fs::write(machine.path("node.toml"), config.replace("'pi'", "'other'")).unwrap();
+    machine.assert_run(RESTORE, Exit::Success, "1 payload(s) are damaged");
+    machine.assert_run("describe node --config node.toml", Exit::Success, r#""damaged":1,"#);
+
+    let survey = r#"{"voters":[[1]],"is_interrupted":false}"#;
+    machine.assert_run("recover --config node.toml --json", Exit::Success, survey);
+}
+
+#[tokio::test]
 async fn a_restore_from_standard_input_needs_no_temporary_directory() {
     let source = Machine::new();
     let machine = with_backup_of(&source).await;

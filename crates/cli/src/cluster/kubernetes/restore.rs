@@ -57,7 +57,7 @@ struct Restore<'a> {
     advice: Advice<'a>,
     /// The id of the first node.
     first: u64,
-    /// What step 4 has found.
+    /// What step 4 has found, in this run or in an earlier one.
     damage: Cell<Damage>,
 }
 
@@ -124,6 +124,7 @@ impl Restore<'_> {
             cx.note(&format!("note: node {} was restored from another backup", node.id));
         }
 
+        self.note_damage(&nodes);
         let used_ids = self.used_ids(recorded);
         let evidence = Evidence { used_ids, installed: Answer::Known(nodes), serving: Vec::new() };
         Ok(restore::stage(region, &self.backup, &evidence))

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::process::Stdio;
 
-use serde::Deserialize;
+use pi_cluster_file::reports::Survey;
 use serde_json::Value;
 
 use super::GUIDES;
@@ -15,9 +15,9 @@ use super::kubectl::NODE_CONFIG;
 use super::objects::POD;
 use super::release::{Applier, Release};
 use crate::cluster::findings::{Findings, Override};
-use crate::cluster::pi_region;
 use crate::cluster::program::CALL_TIMEOUT;
 use crate::cluster::workload::{is_held, pod_name};
+use crate::cluster::{pi_region, sentences};
 use crate::failure::{Failure, Result};
 
 const ACCEPT_LOSS: &str = "--accept-loss";
@@ -30,17 +30,11 @@ enum Volume {
     Usable,
 }
 
-/// The part of the JSON line of `pi-region recover` that lists the voters.
-#[derive(Deserialize)]
-struct Survey {
-    /// Two sets during a change of members.
-    voters: Vec<BTreeSet<u64>>,
-}
-
-impl Survey {
-    fn has_majority_among(&self, is_left: impl Fn(&u64) -> bool) -> bool {
-        self.voters.iter().all(|voters| 2 * voters.iter().filter(|id| is_left(id)).count() > voters.len())
-    }
+/// Whether the nodes that are left can elect a leader with the surveyed data.
+fn can_elect(survey: &Survey, is_left: impl Fn(&u64) -> bool) -> bool {
+    let has_majority =
+        |voters: &BTreeSet<u64>| 2 * voters.iter().filter(|id| is_left(id)).count() > voters.len();
+    !survey.is_interrupted && survey.voters.iter().all(has_majority)
 }
 
 impl Release<'_> {
@@ -101,16 +95,17 @@ impl Release<'_> {
             return Ok(Volume::Empty);
         }
 
-        // Only an interrupted recovery makes this dry run ask for that option in an error.
-        let recover = ["recover", "--config", NODE_CONFIG];
-        let surveyed = self.kubectl.pi_region(pod, &recover, Stdio::null(), CALL_TIMEOUT).await;
-        if surveyed.as_ref().is_err_and(|failure| failure.to_string().contains(ACCEPT_LOSS)) {
-            return Ok(Volume::Unrecovered);
-        }
-
-        let survey: Survey = pi_region::description(&surveyed?)?;
-        let can_elect = survey.has_majority_among(|id| self.region.nodes.contains_key(id));
-        Ok(if can_elect { Volume::Usable } else { Volume::Unrecovered })
+        let recover = async |options: &[&str]| {
+            let words = [["recover", "--config", NODE_CONFIG].as_slice(), options].concat();
+            self.kubectl.pi_region(pod, &words, Stdio::null(), CALL_TIMEOUT).await
+        };
+        let survey = if self.kubectl.lacks_json(pod, "recover").await {
+            sentences::survey(recover(&[]).await)?
+        } else {
+            pi_region::description(&recover(&["--json"]).await?)?
+        };
+        let is_usable = can_elect(&survey, |id| self.region.nodes.contains_key(id));
+        Ok(if is_usable { Volume::Usable } else { Volume::Unrecovered })
     }
 
     /// What the operator does once these nodes are held.
@@ -155,8 +150,8 @@ mod tests {
             ("[[1, 2]]", [1, 4, 5], false),
             ("[[1, 2, 3], [1, 2, 3, 4]]", [1, 2, 5], false),
         ] {
-            let survey = Survey { voters: serde_json::from_str(voters).unwrap() };
-            assert_eq!(survey.has_majority_among(|id| nodes.contains(id)), expected, "{voters} {nodes:?}");
+            let survey = Survey { voters: serde_json::from_str(voters).unwrap(), is_interrupted: false };
+            assert_eq!(can_elect(&survey, |id| nodes.contains(id)), expected, "{voters} {nodes:?}");
         }
     }
 }

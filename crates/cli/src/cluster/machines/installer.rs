@@ -19,14 +19,15 @@ use std::time::Duration;
 
 use pi_cluster_file::Host;
 use pi_cluster_file::layout::HOSTS;
+use pi_cluster_file::reports::Installed;
 
 use super::gateways::Gateways;
-use super::pi_region::Installed;
 use super::ssh::{GATEWAY, Machine, NODE, Outcomes, Unit};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::generator::Generator;
 use crate::cluster::preview::Preview;
 use crate::cluster::program::Printed;
+use crate::cluster::{pi_region, sentences};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -48,8 +49,9 @@ pub(super) struct InstallOptions<'a> {
     /// For each machine, the ids of removed nodes. If one of them is installed there,
     /// `pi-region install` stops it, and moves its data into the subdirectory `.set-aside`.
     pub set_aside: BTreeMap<&'a Host, Vec<u64>>,
-    /// Suppress warnings that contain one of these strings, because the command itself causes them.
-    pub expected_warnings: &'static [&'static str],
+    /// Whether to leave out the warnings that a restore causes itself: a node gets a retired key
+    /// back, or is not started because the restore has disabled its unit.
+    pub is_for_restore: bool,
 }
 
 impl<'a> Installer<'a> {
@@ -145,12 +147,10 @@ impl<'a> Installer<'a> {
         cx: &Context,
     ) -> Result<Installed> {
         cx.changes.record_setup();
-        let mut printed = install.run(machine, &self.file.beside(HOSTS), &[]).await?;
-        let is_expected = |line: &str| install.expected_warnings.iter().any(|words| line.contains(words));
-        printed.err = printed.err.split_inclusive('\n').filter(|line| !is_expected(line)).collect();
-
-        let installed = Installed::parse(&printed);
-        self.needs_restart.update(|needs| needs || installed.needs_restart || installed.drops_region);
+        let (printed, installed) = install.run(machine, &self.file.beside(HOSTS), &[]).await?;
+        let Installed { node_needs_restart, gateway_needs_restart, drops_region, .. } = installed;
+        self.needs_restart
+            .update(|needs| needs || node_needs_restart || gateway_needs_restart || drops_region);
         self.keeps_seal_key.borrow_mut().insert(machine.host.clone(), installed.keeps_seal_key);
         show(machine.host, &printed, cx);
         Ok(installed)
@@ -185,13 +185,17 @@ impl<'a> Installer<'a> {
 
 impl InstallOptions<'_> {
     /// Lets a machine check its previewed file, and returns what it would change.
-    pub(super) async fn dry_run(&self, machine: Machine<'_>, preview: &Preview) -> Result<Printed> {
+    pub(super) async fn dry_run(
+        &self,
+        machine: Machine<'_>,
+        preview: &Preview,
+    ) -> Result<(Printed, Installed)> {
         self.run(machine, &preview.dir().join(HOSTS), &["--dry-run"]).await
     }
 
     /// Runs `pi-region install` on a machine, with its file from the directory `hosts` as standard
-    /// input. `more` has further arguments.
-    async fn run(&self, machine: Machine<'_>, hosts: &Path, more: &[&str]) -> Result<Printed> {
+    /// input. `more` has further arguments. Returns its messages and its report.
+    async fn run(&self, machine: Machine<'_>, hosts: &Path, more: &[&str]) -> Result<(Printed, Installed)> {
         let ids = self.set_aside.get(machine.host).into_iter().flatten();
         let ids = ids.map(u64::to_string).collect::<Vec<_>>().join(",");
         let set_aside: &[&str] = if ids.is_empty() { &[] } else { &["--set-aside", &ids] };
@@ -200,8 +204,24 @@ impl InstallOptions<'_> {
         // the machine's file may replace them during a rotation, and a file that would undo a step
         // of that rotation is refused. Without it, outdated keys would only cause a warning.
         let command = [NODE, "install", "--replace-seal-keys"];
-        let words = [&command, self.flags.as_slice(), set_aside, more, &["-"]].concat();
-        machine.run(&words, Some(&hosts.join(machine.host.as_str()))).await
+        let rest = [self.flags.as_slice(), set_aside, more, &["-"]].concat();
+        let json: &[&str] = if self.is_for_restore { &["--json", "--for-restore"] } else { &["--json"] };
+        let (words, input) =
+            ([command.as_slice(), json, rest.as_slice()].concat(), hosts.join(machine.host.as_str()));
+
+        if let Some(mut printed) = machine.run_if_known(&words, "", Some(&input)).await? {
+            let installed = pi_region::description(&printed)?;
+            printed.out = printed.out.split_inclusive('\n').filter(|line| !line.starts_with('{')).collect();
+            return Ok((printed, installed));
+        }
+
+        // Rolling upgrade from 0.15.0: its `pi-region` has neither of those two options.
+        let mut printed = machine.run(&[command.as_slice(), rest.as_slice()].concat(), Some(&input)).await?;
+        if self.is_for_restore {
+            sentences::hide_warnings_of_restore(&mut printed);
+        }
+        let installed = sentences::installed(&printed);
+        Ok((printed, installed))
     }
 }
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use pi_cluster_file::reports::Installed;
 use pi_cluster_file::{Gateway, Host};
 
 use super::gateways::running::RunningGateway;
-use super::pi_region::Installed;
 use crate::cluster::file::{ClusterFile, losses};
 use crate::cluster::findings::Findings;
 use crate::cluster::program::Printed;
@@ -19,11 +19,11 @@ use crate::failure::Result;
 /// earlier run has already made that change.
 pub(super) async fn check(
     file: &ClusterFile<'_>,
-    previewed: &BTreeMap<&Host, Printed>,
+    previewed: &BTreeMap<&Host, (Printed, Installed)>,
     found: &Findings,
     cx: &Context,
 ) -> Result {
-    let facts = |host: &Host| previewed.get(host).map(Installed::parse).unwrap_or_default();
+    let facts = |host: &Host| previewed.get(host).map(|(_, installed)| *installed).unwrap_or_default();
     for (gateway, running) in in_use(file).await {
         file.check_verifiable(gateway, &running.certificates, found, cx)?;
         losses::check_names(file, gateway, &running.certificates, found);

@@ -163,7 +163,7 @@ impl Machine<'_> {
         match output.status.code() {
             Some(0) => Ok(Some(printed)),
             // The exit code alone is not enough, because a login script may exit with 2, too.
-            Some(UNKNOWN_ARGUMENT) if words[0] == NODE && printed.err.contains(USAGE_ERROR) => Ok(None),
+            Some(UNKNOWN_ARGUMENT) if words.contains(&NODE) && printed.err.contains(USAGE_ERROR) => Ok(None),
             Some(NO_CONNECTION) if printed.err.contains(PROXY_FAILED) => {
                 let printed = self.unshared_failure().await.unwrap_or(printed);
                 Err(Failure::local(self.explain(words[0], Some(NO_CONNECTION), &printed)))

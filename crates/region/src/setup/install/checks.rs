@@ -242,7 +242,7 @@ impl Plan<'_> {
         }
 
         for key in keys.iter().filter(|key| !held.iter().any(|it| it.id == key.id)) {
-            if new.get(&key.id) == Some(Stage::Restored) {
+            if new.get(&key.id) == Some(Stage::Restored) && !options.is_for_restore {
                 let id = &key.id;
                 self.warnings.push(format!("{ADDS_RETIRED_KEY} {id}. Unless a restore needs it, {LATEST}"));
             }
@@ -252,6 +252,7 @@ impl Plan<'_> {
         // The node has missed a rotation. Keep its old key, which encryption seeds may still need.
         if let Some(key) = held.first().filter(|key| new.get(&key.id) == Some(Stage::Retired)) {
             keys.push(key.clone());
+            self.keeps_seal_key = true;
             self.files.insert(SEAL_FILE.to_owned(), key_file::to_text(&keys).to_string());
             self.warnings.push(format!(
                 "{stops_encrypting} {}, but keeps it. To remove it, repeat the command when `pi cluster keys` no \
@@ -263,6 +264,7 @@ impl Plan<'_> {
         let unsaved = unsaved_seal_keys(&self.server.files)?;
         for key in held.iter().filter(|key| unsaved.contains(&key.id)) {
             keys.push(key.clone());
+            self.keeps_seal_key = true;
             self.files.insert(SEAL_FILE.to_owned(), key_file::to_text(&keys).to_string());
             self.warnings.push(format!(
                 "{keeps} {0}, because retired-{0}.keys lacks it. Follow the warning of \

@@ -55,6 +55,12 @@ impl Plan<'_> {
         }
     }
 
+    /// Whether the installed configuration has a region that the new one lacks.
+    pub(super) fn drops_region(&self) -> bool {
+        let mut installed = self.old_config.iter().flat_map(|old| entries(old, "regions"));
+        installed.any(|(name, _)| entries(&self.config, "regions").all(|(kept, _)| kept != name))
+    }
+
     /// The changes that `carry_out` would make, each as the rest of a sentence with "would".
     pub(super) fn changes(&self) -> Vec<String> {
         let mut changes = Vec::new();

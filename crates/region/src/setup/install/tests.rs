@@ -52,6 +52,7 @@ const fn options(root: &Path) -> Options<'_> {
         replaces_seal_keys: false,
         steps_back: false,
         is_dry_run: false,
+        is_for_restore: false,
         set_aside: &[],
     }
 }
@@ -62,7 +63,7 @@ fn only_a_new_node_is_enabled_even_after_an_interruption() {
     let root = dir.path().join("root");
     let install = |id: u64, machine: FakeMachine| {
         let bundle = generate_bundle(dir.path(), &format!("nodes.{id} = '127.0.0.1'"));
-        run(&bundle, &options(&root), &machine).map(|()| machine.is_enabled.get())
+        run(&bundle, &options(&root), &machine).map(|_| machine.is_enabled.get())
     };
 
     install(1, FakeMachine { is_broken: true, ..FakeMachine::default() }).unwrap_err();

@@ -20,6 +20,7 @@ use crate::cluster::kubernetes::objects::{Objects, POD};
 use crate::cluster::kubernetes::progress::Look;
 use crate::cluster::restore::RESTORE_FACTOR;
 use crate::cluster::restore::damage::Damage;
+use crate::cluster::sentences;
 use crate::cluster::wait::RetryDeadline;
 use crate::cluster::workload::{is_held, is_ready, name_of, pod_name, runs_node};
 use crate::context::Context;
@@ -50,7 +51,8 @@ impl Restore<'_> {
         let sent = self.release.kubectl.pi_region(&pod, &words, backup.into(), limit).await;
         if let Ok(printed) = &sent {
             printed.err.lines().for_each(|line| cx.show(line));
-            self.damage.set(Damage::reported_in(&printed.err));
+            // Rolling upgrade from 0.15.0: only its warning has the number.
+            self.damage.set(Damage(sentences::damaged(printed).unwrap_or_default()));
         }
 
         let cause = match (self.wait_for_reports(cx).await, sent) {
@@ -97,9 +99,15 @@ impl Restore<'_> {
         self.release.wait(cx, look).await?;
 
         let (nodes, pod) = reported.expect("the first node's pod has answered");
+        self.note_damage(&nodes);
         let evidence =
             Evidence { used_ids: BTreeSet::new(), installed: Answer::Known(nodes), serving: Vec::new() };
         Ok((restore::stage(self.release.region, &self.backup, &evidence), pod))
+    }
+
+    /// Keeps the damage that the restored node reports, for the end of the command.
+    pub(super) fn note_damage(&self, nodes: &[InstalledNode]) {
+        self.damage.update(|known| known.max(Damage::of(nodes, self.release.region, &self.backup)));
     }
 
     pub(super) async fn ask_nodes(&self, objects: &Objects) -> Reports {

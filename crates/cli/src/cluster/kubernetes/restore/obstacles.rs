@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::process::Stdio;
 
-use pi_cluster_file::phrases::KEY_NOT_CHECKED;
+use pi_cluster_file::reports::Restored;
 use serde_json::Value;
 
 use super::Restore;
@@ -17,9 +17,10 @@ use crate::cluster::kubernetes::keys;
 use crate::cluster::kubernetes::kubectl::NODE_CONFIG;
 use crate::cluster::kubernetes::objects::{Objects, POD};
 use crate::cluster::preview::Preview;
-use crate::cluster::program::CALL_TIMEOUT;
+use crate::cluster::program::{CALL_TIMEOUT, Printed};
 use crate::cluster::restore::RESTORE_FACTOR;
 use crate::cluster::workload::{is_terminating, name_of, runs_node};
+use crate::cluster::{pi_region, sentences};
 use crate::context::unreadable;
 use crate::failure::{Failure, Result};
 
@@ -64,33 +65,39 @@ impl Restore<'_> {
     async fn try_pod(&self, pod: &Value) -> Result {
         let (kubectl, name) = (&self.release.kubectl, name_of(pod));
         let version = kubectl.pi_region(pod, &["--version"], Stdio::null(), CALL_TIMEOUT).await;
-        version.and_then(|printed| expect(&printed.out, "pi-region")).map_err(|cause| {
+        version.and_then(answered).map_err(|cause| {
             Failure::local(format!("a restore needs `kubectl exec`, which fails for the pod {name}: {cause}"))
         })?;
         if !self.backup.uses_kms {
             return Ok(());
         }
 
+        let cause = match self.try_key(pod).await {
+            Ok(Restored { key_failure: None }) => return Ok(()),
+            Ok(Restored { key_failure: Some(cause) }) => cause,
+            Err(failure) => failure.to_string(),
+        };
+        Err(Failure::local(format!("the KMS of the pod {name} does not open the backup: {cause}")))
+    }
+
+    /// Runs a dry run of `pi-region restore` in a pod.
+    async fn try_key(&self, pod: &Value) -> Result<Restored> {
+        let (kubectl, limit) = (&self.release.kubectl, self.release.file.wait.saturating_mul(RESTORE_FACTOR));
         let backup = File::open(self.args.backup()).map_err(unreadable(self.args.backup().display()))?;
-        let words = ["restore", "--config", NODE_CONFIG, "--alone", "--dry-run", "-"];
-        let limit = self.release.file.wait.saturating_mul(RESTORE_FACTOR);
-        let opened = kubectl.pi_region(pod, &words, backup.into(), limit).await.and_then(|printed| {
-            match printed.err.lines().find(|line| line.contains(KEY_NOT_CHECKED)) {
-                Some(warning) => Err(Failure::local(warning)),
-                None => expect(&printed.out, "would restore"),
-            }
-        });
-        opened.map_err(|cause| {
-            Failure::local(format!("the KMS of the pod {name} does not open the backup: {cause}"))
-        })
+        let mut words = vec!["restore", "--config", NODE_CONFIG, "--alone", "--dry-run", "-"];
+        if kubectl.lacks_json(pod, "restore").await {
+            return sentences::restored(&kubectl.pi_region(pod, &words, backup.into(), limit).await?);
+        }
+
+        words.push("--json");
+        pi_region::description(&answered(kubectl.pi_region(pod, &words, backup.into(), limit).await?)?)
     }
 }
 
-/// Fails unless the output has `text`. kubectl exits with 0 if its connection breaks.
-fn expect(output: &str, text: &str) -> Result {
-    if output.contains(text) {
-        Ok(())
-    } else {
-        Err(Failure::local("the connection has ended without an answer"))
+/// Fails if there is no output. kubectl exits with 0 if its connection breaks.
+fn answered(printed: Printed) -> Result<Printed> {
+    if printed.out.is_empty() {
+        return Err(Failure::local("the connection has ended without an answer"));
     }
+    Ok(printed)
 }

@@ -14,7 +14,6 @@ use pi_cluster_file::Host;
 use pi_cluster_file::restore::{Opened, Rehearsal};
 use pi_types::duration::span;
 
-use super::super::pi_region::has_checked_key;
 use super::super::ssh::{self, Machine, NODE};
 use super::source::{Replaced, Source, with_restore_timeout};
 use crate::cluster::findings::{Finding, Findings, Level};
@@ -88,8 +87,7 @@ impl<'a> Source<'a> {
     /// node's machine shows. Fails if a dry run fails, as it does if the KMS lacks the key.
     async fn opens_on_old_node(&self, old: &Replaced) -> Result<bool> {
         for host in &old.hosts {
-            let printed = self.try_on(self.file.machine(host)).await?;
-            if has_checked_key(&printed) {
+            if self.try_on(self.file.machine(host)).await?.key_failure.is_none() {
                 return Ok(true);
             }
         }

@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::path::Path;
 
+use pi_cluster_file::reports::Restored;
 use pi_cluster_file::restore::Backup;
 use pi_cluster_file::{Host, Region};
 
@@ -13,11 +14,13 @@ use super::super::ssh::{Machine, NODE};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::program::Printed;
 use crate::cluster::restore::{self, RESTORE_FACTOR};
-use crate::context::unreadable;
+use crate::cluster::{pi_region, sentences};
 use crate::failure::{Failure, Result};
 
 /// Runs `pi-region` as the node's user.
 const AS_NODE: &[&str] = &["runuser", "-u", NODE, "--", NODE];
+/// Restores the backup on standard input, with the installed node as the region's only member.
+const RESTORE: &[&str] = &["restore", "--config", NODE_CONFIG, "--alone", "-"];
 
 /// A checked backup, and the region that it is for.
 pub(super) struct Source<'a> {
@@ -49,9 +52,14 @@ impl<'a> Source<'a> {
     }
 
     /// Runs a dry run of `pi-region restore` with the machine's installed configuration.
-    pub(super) async fn try_on(&self, machine: Machine<'_>) -> Result<Printed> {
-        let backup = File::open(self.path).map_err(unreadable(self.path.display()))?;
-        restore_on(machine, backup, &["--dry-run"]).await
+    pub(super) async fn try_on(&self, machine: Machine<'_>) -> Result<Restored> {
+        let (machine, words) = (with_restore_timeout(machine), [AS_NODE, RESTORE, &["--dry-run"]].concat());
+        let with_json = [words.as_slice(), &["--json"]].concat();
+        match machine.run_if_known(&with_json, "", Some(self.path)).await? {
+            Some(printed) => pi_region::description(&printed),
+            // Rolling upgrade from 0.15.0: its `pi-region` has no `--json`.
+            None => sentences::restored(&machine.run(&words, Some(self.path)).await?),
+        }
     }
 
     /// Checks that the login may run `pi-region` as the node's user, as [`restore_on`] does.
@@ -67,11 +75,9 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Runs `pi-region restore` with the machine's installed configuration. `--alone` makes its node
-/// the region's only member, and `-` reads the backup from standard input.
-pub(super) async fn restore_on(machine: Machine<'_>, backup: File, options: &[&str]) -> Result<Printed> {
-    let command = ["restore", "--config", NODE_CONFIG, "--alone"];
-    with_restore_timeout(machine).run_with_file(&[AS_NODE, &command, options, &["-"]].concat(), backup).await
+/// Runs `pi-region restore` with the machine's installed configuration.
+pub(super) async fn restore_on(machine: Machine<'_>, backup: File) -> Result<Printed> {
+    with_restore_timeout(machine).run_with_file(&[AS_NODE, RESTORE].concat(), backup).await
 }
 
 /// The machine, with the time that a restore needs.

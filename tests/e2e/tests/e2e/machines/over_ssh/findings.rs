@@ -6,10 +6,15 @@ use std::fs;
 use pi_e2e::Exit;
 use pi_e2e::files::assert_recorded;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
-use pi_e2e::ssh::Machines;
+use pi_e2e::ssh::{Fault, Machines};
 
 use super::public_certificate::{PUBLIC, create_public_certificate, trust};
 use super::{assert_changes_nothing, formed, run};
+
+/// Lets a machine answer like a release whose `pi-region` reports only in sentences.
+/// Rolling upgrade from 0.15.0: its `pi-region` has no `--json`.
+const WITHOUT_JSON: &str = "if [[ $SSH_ORIGINAL_COMMAND = *--json* ]]; then \
+     echo \"error: unexpected argument '--json' found\" >&2; exit 2; fi";
 
 /// The output of a command that changes nothing, with `@N` for the address of machine N.
 async fn output(machines: &Machines, words: &str, code: Exit) -> String {
@@ -48,4 +53,7 @@ async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrid
     for command in ["deploy", "deploy --dry-run"] {
         assert_recorded("machines-refused", &output(&machines, command, Exit::Error).await);
     }
+
+    let _earlier = [1, 2, 3, GATEWAY].map(|machine| machines.inject(machine, Fault::Profile(WITHOUT_JSON)));
+    assert_recorded("machines-refused", &output(&machines, "deploy", Exit::Error).await);
 }

@@ -65,6 +65,25 @@ async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repea
 }
 
 #[tokio::test]
+async fn a_repeated_restore_still_fails_for_the_damaged_payloads() {
+    let Some((machines, _)) = formed("").await else { return };
+    back_up(&machines, "us.pibackup").await;
+    machines.cluster.write_file("nodes = { 4 = '@1' }\nremoved = [1, 2, 3]").unwrap();
+
+    // The first run fails after it has restored the data.
+    let fault = machines.inject(GATEWAY, Fault::DisconnectsAt("systemctl show"));
+    assert_has(&run(&machines, CONFIRMED, Exit::Partial).await, &["node/4 has the backup's data"]);
+    drop(fault);
+
+    // The tests of `pi-region` show that it writes this number for a backup with such payloads.
+    fs::write(machines.cluster.root(1).join("var/lib/pi-region/restored-damage"), "2").unwrap();
+    assert_has(
+        &run(&machines, CONFIRMED, Exit::Partial).await,
+        &["by an earlier run", "is restored, but 2 of its payloads do not open"],
+    );
+}
+
+#[tokio::test]
 async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_machines() {
     let Some((machines, alice)) = formed(POLLS).await else { return };
     let cluster = &machines.cluster;
