@@ -132,11 +132,11 @@ async fn a_login_that_looks_wrong_replaces_none_until_a_person_has_stored_it() {
     let wrong = ["null", "${TOKEN}", "second ", "", &token(-60)].map(|it| payload(&[("a.test", it)]));
     for wrong in wrong.iter().chain([&edited]) {
         let file = team.save("payload.json", wrong);
-        team.pipeline.line(&format!("secret update db --all-regions --from-file={file}"), Exit::Usage).await;
+        team.pipeline.line(&format!("secret update db --all-regions --from-file={file}"), Exit::Error).await;
         assert_has(&send(&team, "apply", wrong, Exit::Error).await, &["for a.test", "--force"]);
     }
     send(&team, "replace --force", &wrong[0], Exit::Error).await;
-    assert_has(&team.admin.line(&format!("{ROTATE}=null"), Exit::Usage).await, &["add --force"]);
+    assert_has(&team.admin.line(&format!("{ROTATE}=null"), Exit::Error).await, &["add --force"]);
     team.assert_passwords(&[("a.test", "first")]).await;
 
     // Only a changed login is checked.
