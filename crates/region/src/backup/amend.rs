@@ -16,7 +16,7 @@ use pi_node::parsers::amendments::Amendment;
 use pi_node::parsers::backup::{self, AMENDMENTS_BYTES_MAX, Backup, Metadata};
 use pi_state::query::Inventory;
 use pi_types::backup_name::EXTENSION;
-use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, PublicKey, Restrictions};
+use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, PublicKey, Restrictions, Role};
 
 use super::contents::{Contents, Input};
 
@@ -39,14 +39,19 @@ pub(crate) struct Later<'a> {
 pub(crate) fn run(path: &Path, later: Later<'_>, out: &mut dyn Write) -> Result<Report> {
     let input = Input::open(path)?;
     let (about, state) = input.scan()?;
-    let before = records(state.finish()?);
+    let inventory = state.finish()?;
+    let (log_format, before) = (inventory.log_format, records(inventory));
 
     let mut report = Report::default();
     let saved = saved_sources(&about, &before, &later, &mut report)?;
     let (others, own): (Vec<_>, Vec<_>) =
         later.listed.into_iter().partition(|it| it.origin == Origin::OtherRegion);
     let sources = Vec::from_iter(others.into_iter().chain(saved).chain(own));
-    let after = revocations::keep(&before, about.data_ms, &sources, later.operators);
+    let mut after = revocations::keep(&before, about.data_ms, &sources, later.operators);
+    // Stored data: a state below log format 11 must stay readable for nodes without that role.
+    if log_format < pi_state::AUDITORS {
+        after.credentials.values_mut().for_each(|record| remove_audit_role(&mut record.grant));
+    }
 
     let is_revoked =
         |id: &&AccessKeyId| after.has(id) && after.credentials.get(id).is_none_or(|it| it.disabled);
@@ -64,6 +69,13 @@ pub(crate) fn run(path: &Path, later: Later<'_>, out: &mut dyn Write) -> Result<
             .context("cannot write a temporary copy of the backup. To choose another disk, set TMPDIR")?;
     }
     Ok(report)
+}
+
+fn remove_audit_role(grant: &mut Grant) {
+    if let Grant::Tenant { roles, .. } | Grant::Restricted { roles, .. } = grant {
+        *roles =
+            Role::ALL.into_iter().filter(|role| *role != Role::Auditor && roles.contains(*role)).collect();
+    }
 }
 
 fn records(inventory: Inventory) -> Records {
