@@ -154,6 +154,8 @@ pub struct Detail {
     pub purge: bool,
     /// The claims that name the caller's job or pod.
     pub workload: BTreeMap<String, String>,
+    /// For a record that counts refused requests: their number by outcome.
+    pub outcomes: BTreeMap<String, u64>,
     cut_kept_in: Option<String>,
     previous_names_fingerprint: Option<String>,
 }

@@ -79,7 +79,12 @@ impl Ranking {
 impl Findings {
     /// Counts one record.
     pub fn add_record(&mut self, event: &AuditEvent, time_ms: i64) {
-        self.add(event, Occurrences { count: 1, first_time_ms: time_ms, last_time_ms: time_ms });
+        self.add_counted(event, 1, time_ms);
+    }
+
+    /// Adds requests that one record has only counted.
+    pub fn add_counted(&mut self, event: &AuditEvent, count: u64, time_ms: i64) {
+        self.add(event, Occurrences { count, first_time_ms: time_ms, last_time_ms: time_ms });
     }
 
     /// Notes that records up to `until_ms` may be missing.

@@ -60,14 +60,22 @@ impl Recorder {
         let AuditPosition { segment, offset, sequence, .. } = *from;
 
         let mut findings = Findings::default();
-        let found = |record: Record<'_>| {
+        let found = |mut record: Record<'_>| {
             let (time_ms, resource) = (record.time_ms, record.resource);
+            let counted_refusals = std::mem::take(&mut record.detail.outcomes);
             let mut event = event_of(record);
             if query.secret.is_none() {
                 name_secret(&mut event, resource, secrets);
             }
-            if selects(filter, &event) {
+            if !selects(filter, &event) {
+                return;
+            }
+
+            if counted_refusals.is_empty() {
                 findings.add_record(&event, time_ms);
+            }
+            for (outcome, count) in counted_refusals {
+                findings.add_counted(&AuditEvent { outcome, ..event.clone() }, count, time_ms);
             }
         };
         let searched = search::page(query, Position { segment, offset, sequence }, should_stop, found);

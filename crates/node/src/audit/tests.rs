@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pi_audit::{Options, Origin};
+use pi_proto::raft::v1::AuditPosition;
 use pi_state::Reject;
+use pi_transport::{AuditFilter, AuditSearch};
 
 use super::*;
 use crate::failure::RequestInfo;
@@ -209,4 +211,25 @@ async fn an_unwritable_trail_refuses_only_accesses() {
             _ => assert!(done.is_ok(), "{action:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn a_tenants_search_shows_counted_refusals_with_their_outcome_and_number() {
+    let trail = Trail::new(Names::Clear);
+    let (principal, secret) = (tenant(), db());
+    let failure = Failure::AuditUnavailable { cause: "full".into() };
+    for _ in 0..3 {
+        let answer = to_status(&failure, &RequestInfo::default());
+        trail.recorder.refused(context(Action::AccessSecret, &principal, &secret), &failure, &answer);
+    }
+    trail.recorder.trail().stop().await;
+
+    let tenant = "acme".parse().unwrap();
+    let filter =
+        AuditFilter { tenant, namespace: None, name: None, credential: None, since_ms: 0, until_ms: None };
+    let wanted = AuditSearch { filter, from: AuditPosition::default(), limit: Duration::from_secs(20) };
+    let rows = trail.recorder.search(&wanted, &search::KnownSecrets::new(), || false).page.unwrap().rows;
+
+    assert!(rows.iter().all(|row| row.event.as_ref().unwrap().outcome == "AUDIT_UNAVAILABLE"), "{rows:?}");
+    assert_eq!(rows.iter().map(|row| row.count).sum::<u64>(), 3);
 }
