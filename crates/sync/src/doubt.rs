@@ -45,8 +45,8 @@ impl Doubt {
     pub(crate) fn holds(&self, rules: &Rules, source: &str, namespace: &str) -> bool {
         match (self.is_unmatched, self.is_empty) {
             (false, _) => rules.applying_to(namespace).any(|rule| *rule == self.rule),
-            // One typo in `prod` or `team-*` spoils both the source and the target.
-            (true, true) if self.rule.keeps_name() => source == namespace,
+            // One typo in `prod` or `team-*` spoils both sides, and so does a lost colon.
+            (true, true) if self.rule.keeps_name() => true,
             (true, _) => self.rule.named_source() == Some(source),
         }
     }
@@ -77,6 +77,8 @@ mod tests {
         let existing = ["team-a", "team-b", "web"];
         let has_secrets = |source: &str| ["shared", "team-a", "web", "future"].contains(&source);
         let copies = ["shared:team-a", "team-a:team-a", "shared:web", "web:web"];
+        let all = copies.join(" ");
+        let all = all.as_str();
 
         for (text, doubts, held) in [
             ("team-*,shared:team-*", 0, ""),
@@ -84,8 +86,9 @@ mod tests {
             ("shard:*,web", 1, "shared:team-a team-a:team-a"),
             ("shared:teams-*", 1, "shared:team-a shared:web"),
             ("*,shared:team-*", 1, "shared:team-a shared:web"),
-            ("teams-*", 1, "team-a:team-a web:web"),
-            ("wbe,shared:team-*", 1, "team-a:team-a web:web"),
+            ("teams-*", 1, all),
+            ("wbe,shared:team-*", 1, all),
+            ("shared-team-*", 1, all),
             ("future,later:later-*", 2, ""),
         ] {
             let rules = Rules::new(text.split(',').map(|rule| rule.parse().unwrap()).collect());

@@ -138,16 +138,9 @@ impl Controller<'_> {
         let Formers { doubts, copies } = &mut *self.formers.borrow_mut();
         let Some(doubts) = doubts else { return Fate::Unknown };
         let since = copies.entry(key.clone()).or_default();
-        let Key { namespace, name, .. } = key;
-        let state = format!("no rule copies Pi's namespace {source} here any more");
-        if let Some(doubt) = doubts.iter().find(|it| it.holds(&self.options.rules, source, namespace)) {
+        if let Some(text) = self.why_held(key, source, doubts) {
             *since = None;
-            return Fate::Held(format!(
-                "{state}. The copy is kept without updates, because the rule {} {}, and may have a typo. \
-                 Correct or remove that rule, or delete the copy: `kubectl delete secret {name} -n {namespace}`",
-                doubt.rule,
-                doubt.cause()
-            ));
+            return Fate::Held(text);
         }
 
         let delay = self.options.keep_former_for;
@@ -157,9 +150,38 @@ impl Controller<'_> {
         }
         let seconds = delay.as_secs();
         Fate::Delayed(
-            format!("{state}. Unless you restore that rule, the copy is deleted after {seconds} s"),
+            format!(
+                "{}. Unless you restore that rule, the copy is deleted after {seconds} s",
+                lost_rule(source)
+            ),
             due,
         )
+    }
+
+    /// A sync without an identity deletes no former copy, but must report one that a doubt holds.
+    pub(super) fn why_held_without_identity(&self, key: &Key) -> Option<String> {
+        let observed = self.cache.borrow().secrets.get(&key.namespace, &key.name)?;
+        let source = self.region.owner.source_of(&observed)?;
+        if self.identity.borrow().is_some() || self.options.rules.sources_of(&key.namespace).contains(&source)
+        {
+            return None;
+        }
+
+        // The copy is queued again when the doubts change.
+        let Formers { doubts, copies } = &mut *self.formers.borrow_mut();
+        copies.entry(key.clone()).or_default();
+        self.why_held(key, source, doubts.as_ref()?)
+    }
+
+    fn why_held(&self, Key { namespace, name, .. }: &Key, source: &str, doubts: &[Doubt]) -> Option<String> {
+        let doubt = doubts.iter().find(|it| it.holds(&self.options.rules, source, namespace))?;
+        Some(format!(
+            "{}. The copy is kept without updates, because the rule {} {}, and may have a typo. Correct or \
+             remove that rule, or delete the copy: `kubectl delete secret {name} -n {namespace}`",
+            lost_rule(source),
+            doubt.rule,
+            doubt.cause()
+        ))
     }
 
     /// False unless a present rule still reads `source`.
@@ -204,4 +226,8 @@ impl Controller<'_> {
         let warning = observed.and_then(|it| self.region.owner.left_behind(&key.namespace, &it, CAUSE));
         self.report.advise(&key.subject(), warning);
     }
+}
+
+fn lost_rule(source: &str) -> String {
+    format!("no rule copies Pi's namespace {source} here any more")
 }

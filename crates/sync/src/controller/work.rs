@@ -89,6 +89,12 @@ impl<'a> Controller<'a> {
             self.warn_of_copy_without_rule(key);
         }
 
+        if winner(&jobs).is_none()
+            && let Some(text) = self.why_held_without_identity(key)
+        {
+            return Ok(Outcome::InTheWay(text));
+        }
+
         // Without a winner, a job may still warn of a personal login or of another sync's copy.
         let lists = |job: &&Job<'_>| job.source.latest().is_some_and(|it| it.secrets.contains_key(&key.name));
         match winner(&jobs).or_else(|| jobs.iter().find(lists)).or(jobs.first()) {

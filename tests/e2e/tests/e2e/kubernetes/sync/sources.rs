@@ -87,3 +87,19 @@ async fn a_typo_in_a_rule_holds_the_copies_until_their_secret_is_deleted() {
     await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 0").await;
     end(sync).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_typo_beside_a_named_namespace_counts_its_copies_as_out_of_date() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    let prod = site.namespace("prod").await;
+    site.create("regcred", "first").await;
+    let sync = site.sync(&[&prod], &[]);
+    site.await_copy(&prod, "regcred", "first").await;
+    end(sync).await;
+
+    let monitor = reserve_address().unwrap();
+    let sync = site.sync(&[], &["--monitor-listen", &monitor, "--namespaces", &format!("defualt:{prod}")]);
+    sync.await_logged("finds no secrets in Pi, and may have a typo").await;
+    await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 1").await;
+    end(sync).await;
+}
