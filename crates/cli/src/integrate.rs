@@ -545,7 +545,7 @@ fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
             "the secrets in this manifest must also exist in Kubernetes.\n  \
              To copy them continuously and keep the service account up to date:\n    \
              `pi sync --kubeconfig FILE --namespaces {namespace}{later} --service-accounts default`\n  \
-             To copy a single secret:\n    \
+             To copy a single secret of {namespace}:\n    \
              `pi secret get NAME --reveal -o kubernetes -n {namespace} -r {region} | kubectl apply \
              --server-side -f -`"
         ),

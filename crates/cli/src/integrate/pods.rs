@@ -56,9 +56,9 @@ pub(super) async fn configuration(file: &Path, args: &IntegrateArgs, cx: &Contex
         )
         .advise("To add a namespace for all pods, use --shared FILE"));
     }
-    let shared = args.shared.as_deref().map(|file| Shared::read(file, cx)).transpose()?;
 
     let regions = pods.regions(cx)?;
+    let shared = args.shared.as_deref().map(|file| Shared::read(file, &regions, cx)).transpose()?;
     let cx = &cx.in_regions(regions.iter().map(ToString::to_string).collect());
     let registries = match args.registries.as_slice() {
         [] => all_registries(&regions[0], cx).await?,
@@ -79,8 +79,9 @@ async fn all_registries(region: &RegionName, cx: &Context) -> Result<Vec<String>
 impl<'a> Shared<'a> {
     /// Refuses a credential that allows more than pulls from one namespace, because every node gets
     /// its key, and every pod its logins.
-    fn read(file: &'a Path, cx: &Context) -> Result<Self> {
-        let grant = config::load_key_file(file, cx)?.grant.clone();
+    fn read(file: &'a Path, regions: &[RegionName], cx: &Context) -> Result<Self> {
+        let key_file = config::load_key_file(file, cx)?;
+        let grant = &key_file.grant;
         let unfit = |why: &str| {
             Failure::usage(format!("the credential in {} {why}", file.display())).advise(
                 "To create one for --shared: `pi credential create shared-pulls --tenant TENANT --role pull \
@@ -94,6 +95,14 @@ impl<'a> Shared<'a> {
         if grant.roles() != Roles::NONE.with(Role::Puller) {
             return Err(unfit("must have only the role \"pull\", because every node gets its key"));
         }
+
+        let listed = key_file.connection.as_ref().and_then(|it| it.region.as_deref());
+        let lacks =
+            |region: &&RegionName| listed.is_some_and(|it| !it.split(',').any(|it| it == region.as_str()));
+        if let Some(region) = regions.iter().find(lacks) {
+            return Err(unfit(&format!("is not for region {region}, which the pods use")));
+        }
+
         match grant.restrictions().map(|restrictions| restrictions.scope()) {
             Some(Scope::Only(namespaces)) if let [only] = namespaces.as_slice() => {
                 Ok(Self { file, namespace: only.clone() })

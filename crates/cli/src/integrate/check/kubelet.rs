@@ -172,6 +172,14 @@ impl Installed {
             }
         }
 
+        // Beside a provider for pods, single entries may lack a login, but not all of them.
+        let has_wildcard = self.provider.match_images.iter().any(|pattern| pattern.contains('*'));
+        if self.pods.is_none() && !has_wildcard && checks.iter().all(|it| it.ok && it.secret.is_none()) {
+            let why = "this provider has no login for any of its matchImages. Compare its namespace with `pi \
+                 secret list -A`";
+            checks.push(Check::failed("logins", why));
+        }
+
         // An untested pattern is no fault if another entry shows that the provider works.
         let works = checks.iter().any(|check| check.ok);
         for pattern in unknown {

@@ -152,4 +152,9 @@ async fn the_provider_for_a_shared_namespace_needs_a_narrow_key_and_is_checked()
 
     operator.ok(&["credential", "disable", "acme:nodes"]).await;
     check(" base.test", Exit::Error, "this credential is disabled").await;
+
+    let printed = print("typo", "--role pull --namespaces shard").await.succeeded();
+    let key = machine.at("typo").display().to_string();
+    machine.write("provider.yaml", &printed.replace("/etc/pi/config", pods).replace("/etc/pi/shared", &key));
+    check("", Exit::Error, "has no login for any of its matchImages").await;
 }
