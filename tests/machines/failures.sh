@@ -63,8 +63,9 @@ on 'sed -i 1d /home/admin/.bashrc' 3
 docker rm --force --volumes "$name-5" >/dev/null
 start_machines packages 4 5
 
-interrupt 1 'pi-region install' deploy
-interrupt 4 'pi-region install' deploy
+# The first six calls are the dry runs of the checks.
+interrupt 7 'pi-region install' deploy
+interrupt 10 'pi-region install' deploy
 interrupt 6 'systemctl show' deploy
 # Changing the members needs no ssh, so this run is killed at the first new voter.
 pi cluster deploy -f cluster.toml >"$work/log" 2>&1 &

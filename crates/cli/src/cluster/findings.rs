@@ -4,7 +4,8 @@
 //! not look, or if it has found the wrong cluster, about which further findings would mislead.
 //!
 //! **Invariant:** no check reads an [`Override`]. Only [`Findings::settle`] does, and it names each
-//! check that an option overrides. No option overrides an error.
+//! check that an option overrides. No option overrides an error, except that of reading the
+//! backups' CronJob, which an operator may lack the permission for.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 /// An option with which the operator accepts some refusals.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Override {
     Force,
     TakeOver,
@@ -31,7 +32,7 @@ impl Override {
 }
 
 /// What a finding means for the command.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     Warn,
     Refuse,
@@ -89,9 +90,9 @@ impl Findings {
     /// `overrides` are the options of its command line.
     pub(crate) fn settle<T>(self, checked: Result<T>, overrides: &[Override], cx: &Context) -> Result<T> {
         let mut findings = self.0.into_inner();
-        // Several regions can find the same mistake.
+        // Several regions can find the same mistake, and it can be worse in one of them.
         let mut causes = BTreeSet::new();
-        findings.retain(|finding| causes.insert(finding.failure.cause.to_string()));
+        findings.retain(|it| causes.insert((it.level, it.blocks_repair, it.failure.cause.to_string())));
 
         let mut errors = Vec::new();
         for Finding { level, failure, blocks_repair } in findings {
@@ -140,6 +141,14 @@ mod tests {
         assert!(!passes(Level::RefuseUnless(Override::TakeOver, "a check"), false));
         assert!(!passes(Level::Refuse, false));
         assert!(!passes(Level::Unknown, false));
+    }
+
+    #[test]
+    fn an_overridden_refusal_hides_no_other_with_the_same_cause() {
+        let found = Findings::default();
+        found.refuse_unless(Override::Force, "a check", Failure::local("a cause"));
+        found.refuse(Failure::local("a cause"));
+        assert!(found.settle(Ok(()), &[Override::Force], &Context::default()).is_err());
     }
 
     #[test]
