@@ -77,7 +77,7 @@ async fn six_teams_share_one_secret_which_one_command_rotates() {
     }
 
     let stored = admin.must_run("pi secret list -A --all-regions");
-    assert_eq!(stored.matches(registry.address()).count(), 2, "one secret in each region: {stored}");
+    assert_eq!(stored.matches("registry.example.com").count(), 2, "one secret in each region: {stored}");
 }
 
 fn shell_of(home: &std::path::Path, registry: &Registry) -> Shell {
