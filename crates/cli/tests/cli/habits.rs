@@ -266,7 +266,7 @@ fn delete_supports_dry_run_and_boolean_flag_values() {
     create(&home, "x", &[]);
     home.pi(&["delete", "secret", "x", "--dry-run"]).prints("secret \"x\" deleted (dry run)\n");
     home.pi(&["secret", "delete", "--all", "-A", "--dry-run=server"])
-        .prints("secret \"x\" deleted (server dry run)\n");
+        .prints("secret \"x\" deleted in namespace default (server dry run)\n");
     home.pi(&["delete", "secret", "nope", "--dry-run"]).fails(Exit::Error, "not found");
     assert!(home.pi(&["get", "secrets", "--no-headers=true"]).out.starts_with("x "));
     // Without a terminal there is no confirmation prompt.

@@ -28,7 +28,7 @@ fn an_unlikely_password_replaces_no_login_and_a_new_secret_gets_a_warning() {
     for odd in
         ["$PW", "${pw}", "${{ secrets.PW }}", "{{ .pw }}", "<pw>", "%PW%", "null", "a\nb", "\"a\"", "TOKEN=a"]
     {
-        update(odd).fails(Exit::Usage, "error: the password for r.io ");
+        update(odd).fails(Exit::Error, "error: the password for r.io ");
     }
     assert!(home.run("secret get db --reveal").out.contains("good"));
     for real in ["$ecret1", "$2y$10$abc", "a<b>", "QUJD==", "{\n \"type\": \"key\"\n}"] {
@@ -107,7 +107,7 @@ fn a_purge_makes_no_slip_final() {
     let (update, typo) = ("secret update db --from-file=-", r#"{"auths":{"t.io":{"auth":"Ym9iOnB3"}}}"#);
     home.run_stdin(&format!("{update} --purge"), typo).fails(Exit::Usage, "would erase the login for r.io");
     home.run_stdin(&format!("secret update db {LOGIN} --purge"), "$PW")
-        .fails(Exit::Usage, "unexpanded variable");
+        .fails(Exit::Error, "unexpanded variable");
     home.run("secret delete db --purge --region=").fails(Exit::Usage, "no region specified");
     assert!(home.run("secret get db --reveal").out.contains("good"));
 
@@ -248,7 +248,7 @@ fn blank_lines_and_invisible_characters_are_refused_in_a_change_and_named_in_a_n
         [("\npw", "blank line"), ("pw\n  ", "blank line"), ("p\u{200b}w", "invisible"), ("“pw”", "quotes")];
     for (password, warning) in cases {
         home.run_stdin("apply -f -", &manifest(password)).fails(Exit::Error, warning);
-        home.run_stdin(&format!("secret update db {LOGIN}"), password).fails(Exit::Usage, warning);
+        home.run_stdin(&format!("secret update db {LOGIN}"), password).fails(Exit::Error, warning);
 
         let created = home.run_stdin(&format!("secret create new {LOGIN}"), password);
         assert_eq!(created.exits(Exit::Success).err.matches(warning).count(), 1, "{password:?}: {created:?}");

@@ -212,5 +212,5 @@ fn a_credential_with_an_unknown_role_does_not_decode() {
     let public_key = minicbor::bytes::ByteArray::from([0; 32]);
     let value = |roles: u8| codec::encode(&(public_key, "alice", 0, false, (1, ("acme", roles))));
     assert!(CREDENTIALS.decode(b"k", &value(0x10)).is_ok());
-    assert!(CREDENTIALS.decode(b"k", &value(0x40)).is_err());
+    assert!(CREDENTIALS.decode(b"k", &value(0x80)).is_err());
 }

@@ -225,7 +225,7 @@ mod tests {
             ..request()
         };
         assert_eq!(fields(wrong), ["access_key_id", "public_key", "principal", "grant"]);
-        for roles in [vec![], vec![0], vec![1, 1], vec![7]] {
+        for roles in [vec![], vec![0], vec![1, 1], vec![99]] {
             let grant = Some(WireGrant::Tenant(wire::TenantGrant { tenant: "UPPER".into(), roles }));
             let wrong = wire::CreateCredentialRequest { grant, ..request() };
             assert_eq!(fields(wrong), ["tenant", "tenant.roles"]);

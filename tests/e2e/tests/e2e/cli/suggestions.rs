@@ -48,6 +48,7 @@ const ONLY_PARSED: &[&str] = &[
     "pi diff",
     "pi version",
     // These are steps of setting up Docker, Podman or Kubernetes.
+    "pi credential create --namespaces --output --role --tenant",
     "pi credential create --output --role --tenant",
     "pi integrate",
     "pi secret get --reveal -o",

@@ -207,6 +207,7 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("get pods --watch", "--ignore-not-found"),
     ("apply --filename=quota.yaml", "--force"),
     ("credential", "--all-regions"),
+    ("cluster logins", "--all-regions"),
     ("secret audit", "--all-regions"),
     ("secret compare", "--all-regions"),
     ("secret rotate", "--all-regions"),

@@ -24,6 +24,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("pi … -f", "pi apply -f"),
     ("<COMMAND>", "secret"),
     ("PROGRAM", "docker"),
+    ("TENANT:NAME", "acme:ci"),
+    ("CREDENTIAL", "acme:ci"),
     ("TENANT", "acme"),
     ("ISSUER", "github"),
     ("OTHER", "other"),
