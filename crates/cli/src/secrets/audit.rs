@@ -180,7 +180,7 @@ impl Searched<'_> {
         let unknown: u64 = self.rows.iter().filter(is_unknown).map(|row| row.count).sum();
         if unknown > 0 {
             self.region.note(&format!(
-                "{unknown} record(s) show the secret {UNKNOWN}, because the region no longer knows its name. If \
+                "{unknown} record(s) show the secret {UNKNOWN}, because it is long gone or never existed. If \
                  you know the name: `pi secret audit NAME -n NAMESPACE`"
             ));
         }

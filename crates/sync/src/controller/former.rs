@@ -151,7 +151,8 @@ impl Controller<'_> {
         let seconds = delay.as_secs();
         Fate::Delayed(
             format!(
-                "{}. Unless you restore that rule, the copy is deleted after {seconds} s",
+                "{}. Unless you restore that rule, the copy is deleted after {seconds} s. Rules add up \
+                 only if their targets are spelled the same",
                 lost_rule(source)
             ),
             due,
