@@ -203,8 +203,9 @@ impl InstallOptions<'_> {
         // A node's *seal keys* protect the region's encryption keys. With `--replace-seal-keys`,
         // the machine's file may replace them during a rotation, and a file that would undo a step
         // of that rotation is refused. Without it, outdated keys would only cause a warning.
-        let command = [NODE, "install", "--replace-seal-keys"];
-        let rest = [self.flags.as_slice(), set_aside, more, &["-"]].concat();
+        let command = [NODE, "install"];
+        let rest =
+            [["--replace-seal-keys"].as_slice(), self.flags.as_slice(), set_aside, more, &["-"]].concat();
         let json: &[&str] = if self.is_for_restore { &["--json", "--for-restore"] } else { &["--json"] };
         let (words, input) =
             ([command.as_slice(), json, rest.as_slice()].concat(), hosts.join(machine.host.as_str()));
