@@ -22,7 +22,8 @@ host=${*: -2:1}
 root=$MACHINES/machine-${host##*.}
 case ${!#} in
     *'systemctl show'*) echo ActiveState=active ;;
-    *'pi-region install'*) pi-region install --root "$root" - && kill -HUP $(cat "$root"/*.pid) ;;
+    *'pi-region install'*--dry-run*) pi-region install --root "$root" --json --dry-run - ;;
+    *'pi-region install'*) pi-region install --root "$root" --json - && kill -HUP $(cat "$root"/*.pid) ;;
     *) exit 1 ;;
 esac"#;
 const ONE_NODE: &str = r#"nodes = { 1 = "@1" }"#;

@@ -66,6 +66,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/single-sign-on.md", "an identity provider: see `roles.rs`"),
     ("operating/production.md", "several machines: see `tests/machines/check.sh`"),
     ("operating/emergencies.md", "several machines: see `tests/machines/check.sh`"),
+    ("operating/load-balancers.md", "a balancer: see `servers/balancers.rs`"),
     ("operating/regions.md", "a cluster file: see `regions.rs`"),
     ("operating/scaling.md", "further machines: see `tests/machines/check.sh`"),
 ];

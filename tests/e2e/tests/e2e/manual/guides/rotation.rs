@@ -59,6 +59,7 @@ done"#;
 const READER: &str = r#"
 pi credential create rotator --tenant acme --role read,access,write --output rotator.yaml
 pi credential create auditor --tenant acme --role audit --output auditor.yaml
+export OPERATOR=$PI_CONFIG
 export PI_CONFIG=~/rotator.yaml"#;
 
 /// Each function writes the logins with which `pull` runs Skopeo.
@@ -148,6 +149,7 @@ fn part(from: &str, to: &str) -> String {
 fn follow_and_act(step: &Step, shell: &mut Shell) {
     let commands = as_new_user(&step.commands)
         .replace("outdated regcred", "outdated regcred --old-username=bob")
+        .replace("pi cluster logins", "pi --config $OPERATOR cluster logins")
         .replace("pi secret readers", "pi --config auditor.yaml secret readers");
     let ran = shell.run(&commands);
     println!("$ {commands}{}", ran.output);
