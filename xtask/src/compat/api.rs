@@ -28,7 +28,7 @@ type Breaks<'a> = &'a [(&'a str, &'a [&'a str])];
 
 /// The breaks that the changelog lists.
 /// Rolling upgrade from 0.15.0: these are the differences from that release.
-const INTENDED: Breaks<'_> = &[("enum_variant_added", &["Role:Auditor"])];
+const INTENDED: Breaks<'_> = &[("enum_variant_added", &["variant Role:Auditor"])];
 
 /// The options with which cargo-semver-checks itself runs rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
