@@ -270,7 +270,7 @@ fn delete_supports_dry_run_and_boolean_flag_values() {
     home.pi(&["delete", "secret", "nope", "--dry-run"]).fails(Exit::Error, "not found");
     assert!(home.pi(&["get", "secrets", "--no-headers=true"]).out.starts_with("x "));
     // Without a terminal there is no confirmation prompt.
-    home.pi(&["secret", "delete", "--all", "-A"]).prints("secret \"x\" deleted\n");
+    home.pi(&["secret", "delete", "--all", "-A"]).prints("secret \"x\" deleted in namespace default\n");
     home.pi(&["delete", "secret", "x", "--ignore-not-found=true"]).prints("");
     home.pi(&["delete", "secret", "x", "--ignore-not-found=false"]).fails(Exit::Error, "not found");
 }
