@@ -21,10 +21,14 @@ pub async fn get_credentials(site: &Site, build: &Build) {
 
     // Rolling upgrade from 0.15.0: its plugins and its nodes both refuse a list of namespaces.
     let get = ["get", "--namespace=web,default"];
-    let refused = machine.run_plugin(HELPER, &get, site.registry.address()).await.unwrap();
-    let cause =
-        if *build == Build::current() { "cannot search several namespaces" } else { "invalid namespace" };
-    assert!(refused.code == Exit::Error && refused.err.contains(cause), "{refused:#?}");
+    let ran = machine.run_plugin(HELPER, &get, site.registry.address()).await.unwrap();
+    if *build != Build::current() {
+        ran.fails(Exit::Error, "invalid namespace");
+    } else if *site.build_of_node(1) != Build::current() {
+        ran.fails(Exit::Error, "cannot search several namespaces");
+    } else {
+        assert!(ran.succeeded().contains(PASSWORD));
+    }
 }
 
 /// Expects the registry's login from both plugins, and none for another registry.
