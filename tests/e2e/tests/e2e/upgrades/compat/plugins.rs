@@ -23,9 +23,9 @@ pub async fn get_credentials(site: &Site, build: &Build) {
     let get = ["get", "--namespace=web,default"];
     let ran = machine.run_plugin(HELPER, &get, site.registry.address()).await.unwrap();
     if *build != Build::current() {
-        ran.fails(Exit::Error, "invalid namespace");
+        ran.exits(Exit::Error).reports("invalid namespace");
     } else if *site.build_of_node(1) != Build::current() {
-        ran.fails(Exit::Error, "cannot search several namespaces");
+        ran.exits(Exit::Error).reports("cannot search several namespaces");
     } else {
         assert!(ran.succeeded().contains(PASSWORD));
     }
