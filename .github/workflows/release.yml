@@ -1,4 +1,4 @@
-# Turns the tag vVERSION into a draft release. CONTRIBUTING.md has the checklist.
+# Turns the tag vVERSION into a draft release. The checklist: docs/internals/howto/release.md
 #
 # The jobs that compile use no cache and can write nothing. The job that can write compiles nothing.
 name: Release
