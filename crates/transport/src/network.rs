@@ -245,7 +245,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.peer.channels.reverted.check(self.peer.id, &vote).map_err(CallError::from)?;
 
-        let limit = option.soft_ttl();
+        let limit = option.hard_ttl();
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
