@@ -95,6 +95,16 @@ impl Report {
         Some((&self.node, self.answer.as_ref()?))
     }
 
+    /// False for a contact, whose node is not known.
+    fn is_member(&self) -> bool {
+        self.node.id != CONTACT_ID
+    }
+
+    /// Whether the node is silent, or still reports itself as the leader.
+    fn hangs(&self) -> bool {
+        self.answer.as_ref().map_or(!self.is_new, |answer| answer.leader_id == self.node.id)
+    }
+
     fn usual_round_trip(&self) -> Option<Duration> {
         self.round_trips.into_iter().flatten().min()
     }
@@ -219,7 +229,7 @@ impl View {
             if std::mem::replace(&mut self.logged_leader, leader) != leader {
                 tracing::info!(region = region.name(), leader, "leader changed");
             }
-            self.end_watches_at_deposed_nodes(leader);
+            self.end_watches_at_deposed_nodes(route.leader.id());
         });
     }
 
@@ -228,7 +238,7 @@ impl View {
         // A member's address may lead to a node of another group, which must get no request.
         // A *pristine* node belongs to no group yet, and is allowed.
         let counts = |answer: &GetMembersResponse| self.groups.follows(answer) || is_pristine(answer);
-        let members = self.reports.values().filter(|report| report.node.id != CONTACT_ID && !report.is_new);
+        let members = self.reports.values().filter(|report| report.is_member() && !report.is_new);
         let silent = members.clone().filter(|report| !report.answer.as_ref().is_some_and(counts));
         route.set_silent(silent.map(|report| report.node.id));
 
@@ -282,41 +292,42 @@ impl View {
     /// The Raft group that the configured contacts lead to, and that a restarted gateway would
     /// therefore follow. `None` while the answers do not show it.
     fn group_at_contacts(&self, region: &Region, reload: Reload) -> Option<AtContacts> {
-        let mut contacts = self.reports.values().filter(|report| region.is_contact(&report.node));
-        // Wait until every contact has been polled. That includes the contacts of a newer reload,
-        // which `start_polls` has not seen yet.
-        if contacts.clone().any(|report| report.is_new) || region.contacts.lock().reload.is_some() {
+        let contacts = Vec::from_iter(self.reports.values().filter(|it| region.is_contact(&it.node)));
+
+        // 1. Wait until every contact has been polled, also those of a newer reload.
+        let has_newer_reload = region.contacts.lock().reload.is_some();
+        if has_newer_reload || contacts.iter().any(|report| report.is_new) {
             return None;
         }
 
-        let answers = contacts.clone().filter_map(|report| report.answer.as_ref());
+        // 2. If a contact belongs to the followed group, stay with that group.
+        let answers = contacts.iter().filter_map(|report| report.answer.as_ref());
         if answers.clone().any(|answer| self.groups.follows(answer) && !is_pristine(answer)) {
             return region.route().leader.is_available().then_some(AtContacts::Followed);
         }
 
-        // No contact has answered for the followed group. Another group may have old data, so
-        // switch only if the operator has changed the contacts. If a contact is a current member's
-        // address, also wait until the followed group is lost: that member may have missed just one
-        // poll.
-        let awaits_member = contacts.any(|report| report.node.id != CONTACT_ID) && !self.is_lost(region);
-        if reload == Reload::SameContacts || awaits_member {
+        // 3. Another group may have old data, so switch only if the operator has changed the
+        // contacts.
+        if reload == Reload::SameContacts {
             return None;
         }
 
-        // Of the groups with a leader (0 means none), take the greatest id. An id begins with its
-        // group's creation time, so that is usually the newest group.
-        let working = answers.filter(|answer| answer.leader_id != 0);
-        working.map(|answer| answer.group.clone()).max().map(AtContacts::Other)
+        // 4. A contact that is also a member may have missed just one poll.
+        if contacts.iter().any(|report| report.is_member()) && !self.is_lost(region) {
+            return None;
+        }
+
+        // 5. Take the working group with the greatest id. An id begins with its group's creation
+        // time, so that is usually the newest group.
+        let has_leader = |answer: &&GetMembersResponse| answer.leader_id != 0;
+        answers.filter(has_leader).map(|answer| answer.group.clone()).max().map(AtContacts::Other)
     }
 
     /// Ends the watches of nodes that hang while `leader` leads: they would miss every change.
-    fn end_watches_at_deposed_nodes(&mut self, leader: u64) {
+    fn end_watches_at_deposed_nodes(&mut self, leader: Option<u64>) {
         for report in self.reports.values_mut() {
-            let id = report.node.id;
-            // A node hangs if it is silent, or still reports itself as the leader.
-            let hangs = report.answer.as_ref().map_or(!report.is_new, |answer| answer.leader_id == id);
-            // `leader` is 0 while none is known, and `id` is 0 for a contact.
-            if leader == 0 || id == 0 || id == leader || !hangs {
+            let another_leads = report.is_member() && leader.is_some_and(|id| id != report.node.id);
+            if !(another_leads && report.hangs()) {
                 report.outdated_since = None;
             } else if report.outdated_since.get_or_insert_with(Instant::now).elapsed() >= DEPOSED_AFTER {
                 report.node.deposed.notify_waiters();

@@ -295,17 +295,19 @@ pub(crate) fn vote_ms(speed: &Speed) -> u64 {
 /// A gateway reports the nodes that it misses to every node that it reaches. Several nodes thus
 /// count the same gateway, so this takes the highest count of `missing`, not the sum. If node `id`
 /// reports no count of `reaching`, the other gateways of that same report count as reaching it.
+///
+/// For example, node 1 hears three gateways, of which two miss node 3. Node 2 hears only one of
+/// those two. Then two gateways miss node 3, and one reaches it.
 fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
     let reports = || heard.values().filter_map(|status| status.gateway_reach.as_ref());
-    let counts = reports().filter_map(|reach| {
-        let missing = *reach.missing.get(&id)?;
-        Some((missing, reach.reaching.saturating_sub(missing)))
-    });
-    let (missing, reaching) = counts.max().unwrap_or_default();
+
+    // The fullest report counts most gateways as missing the node, and then hears most gateways.
+    let fullest = reports().filter_map(|reach| Some((*reach.missing.get(&id)?, reach.reaching))).max();
+    let (missing, heard_there) = fullest.unwrap_or_default();
 
     // Only the node itself knows the gateways that reach no other node.
     let own = heard.get(&id).and_then(|status| status.gateway_reach.as_ref());
-    let reaching = own.map_or(reaching, |own| own.reaching);
+    let reaching = own.map_or(heard_there.saturating_sub(missing), |own| own.reaching);
 
     // The node that hears most gateways has the best median.
     let measured = reports().filter_map(|reach| Some((reach.reaching, *reach.round_trip_ms.get(&id)?)));

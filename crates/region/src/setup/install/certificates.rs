@@ -1,4 +1,8 @@
 //! Checks the dates and names of the certificates in a machine's file. Nothing here writes a file.
+//!
+//! Each certificate has two versions. The *old* one is installed on the machine. The *new* one is
+//! named by the new configuration, and is usually *shipped* in the machine's file. A gateway can
+//! have two certificates: its own, and one for users.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -56,7 +60,7 @@ impl Plan<'_> {
              `pi cluster deploy -f FILE`"
         );
 
-        ensure!(Description::all(&self.installed_pem(key)).any(|old| old == *new), problem);
+        ensure!(Description::all(&self.old_pem(key)).any(|old| old == *new), problem);
         self.warnings.push(problem);
         Ok(())
     }
@@ -91,7 +95,9 @@ impl Plan<'_> {
             let Some((old, new)) = self.old_certificate(key).zip(self.new_certificate(key)) else { continue };
             let Some(lost) = lost_names(&old, &new) else { continue };
 
-            if new.validity.not_before < old.validity.not_before && !self.shipped_pem(key).is_empty() {
+            let is_older = new.validity.not_before < old.validity.not_before;
+            let is_shipped = !self.shipped_pem(key).is_empty();
+            if is_older && is_shipped {
                 refusals.push(self.refusal_of_loss(key, &lost));
             } else {
                 self.warn_of_loss(key, &lost);
@@ -121,7 +127,7 @@ impl Plan<'_> {
     }
 
     fn refusal_of_loss(&self, key: &str, lost: &str) -> String {
-        let path = self.installed_path(key).unwrap_or(&self.key_dir).display();
+        let path = self.old_path(key).unwrap_or(&self.key_dir).display();
         let renew = if key == OWN { "run `pi cluster deploy -f FILE --renew`, or " } else { "" };
         format!(
             "the file's `{key}` is older than the installed one and lacks {lost}, so clients could no longer \
@@ -137,13 +143,13 @@ impl Plan<'_> {
         ));
     }
 
-    fn installed_path(&self, key: &str) -> Option<&Path> {
+    fn old_path(&self, key: &str) -> Option<&Path> {
         path_in(self.old_config.as_ref()?, key)
     }
 
     /// The text that the installed configuration names in `key`. Empty if it cannot be read.
-    fn installed_pem(&self, key: &str) -> String {
-        self.installed_path(key).and_then(|path| pem::read(path).ok()).unwrap_or_default()
+    fn old_pem(&self, key: &str) -> String {
+        self.old_path(key).and_then(|path| pem::read(path).ok()).unwrap_or_default()
     }
 
     /// The text that the new configuration names in `key`. Empty unless the machine's file has it.
@@ -154,7 +160,7 @@ impl Plan<'_> {
     }
 
     fn old_certificate(&self, key: &str) -> Option<Description> {
-        Description::first(&self.installed_pem(key))
+        Description::first(&self.old_pem(key))
     }
 
     /// Also finds a certificate that the cluster file names by its absolute path on this machine.
