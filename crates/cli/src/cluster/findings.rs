@@ -3,9 +3,9 @@
 //! A check adds a [`Finding`] for each mistake, and continues. It returns an error only if it could
 //! not look, or if it has found the wrong cluster, about which further findings would mislead.
 //!
-//! **Invariant:** no check reads an [`Override`]. Only [`Findings::settle`] does, and it names each
-//! check that an option overrides. No option overrides an error, except that of reading the
-//! backups' CronJob, which an operator may lack the permission for.
+//! **Invariant:** no check reads an [`Override`]. Only [`Findings`] does, and it names each check
+//! that an option overrides. No option overrides an error, except that of reading the backups'
+//! CronJob, which an operator may lack the permission for.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -54,6 +54,17 @@ pub(crate) struct Finding {
     pub blocks_repair: bool,
 }
 
+impl Finding {
+    /// Whether it is an error for a command with these `overrides`.
+    fn is_error(&self, overrides: &[Override]) -> bool {
+        match self.level {
+            Level::Warn => false,
+            Level::RefuseUnless(option, _) if overrides.contains(&option) => false,
+            _ => !self.blocks_repair,
+        }
+    }
+}
+
 /// The findings of the checks before one step. Concurrent checks share it.
 #[derive(Default)]
 #[must_use = "findings have no effect until they are settled"]
@@ -86,6 +97,11 @@ impl Findings {
         checked.map_err(|failure| self.add(Level::Unknown, failure)).ok()
     }
 
+    /// Whether [`Self::settle`] would find an error, for a step that waits until it finds none.
+    pub(crate) fn has_error(&self, overrides: &[Override]) -> bool {
+        self.0.borrow().iter().any(|finding| finding.is_error(overrides))
+    }
+
     /// Prints all findings, and returns the result of the checks if the command may continue.
     /// `overrides` are the options of its command line.
     pub(crate) fn settle<T>(self, checked: Result<T>, overrides: &[Override], cx: &Context) -> Result<T> {
@@ -95,14 +111,14 @@ impl Findings {
         findings.retain(|it| causes.insert((it.level, it.blocks_repair, it.failure.cause.to_string())));
 
         let mut errors = Vec::new();
-        for Finding { level, failure, blocks_repair } in findings {
-            let cause = &failure.cause;
-            match level {
-                _ if level == Level::Warn || blocks_repair => cx.warn_once(&cause.to_string()),
-                Level::RefuseUnless(given, check) if overrides.contains(&given) => {
+        for finding in findings {
+            let cause = &finding.failure.cause;
+            match finding.level {
+                level if finding.is_error(overrides) => errors.push((level, finding.failure)),
+                Level::RefuseUnless(given, check) if !finding.blocks_repair => {
                     cx.warn_once(&format!("{} overrides the check \"{check}\": {cause}", given.option()));
                 }
-                _ => errors.push((level, failure)),
+                _ => cx.warn_once(&cause.to_string()),
             }
         }
 

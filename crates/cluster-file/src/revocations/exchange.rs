@@ -14,8 +14,10 @@ pub struct Report {
     pub changes: Vec<Change>,
     /// The access keys of the needed operators that the restored region would refuse as revoked.
     pub revoked_operators: Vec<String>,
-    /// For each saved backup that could not be read, its path and the cause.
+    /// For each earlier saved backup that could not be read, its path and the cause.
     pub unreadable: Vec<String>,
+    /// Why the backup that this restore has saved could not be read.
+    pub just_saved_failure: Option<String>,
 }
 
 /// A credential whose record differs from the backup's.

@@ -27,7 +27,7 @@ const SUMMARY_BYTES: usize = 256;
 pub(crate) struct Later<'a> {
     /// The directory of the backups that restores have saved of this region.
     pub saved_dir: Option<&'a Path>,
-    /// The one among them that must be readable.
+    /// The one among them that this restore has saved.
     pub just_saved: Option<&'a Path>,
     /// The records that regions have just listed.
     pub listed: Vec<Source>,
@@ -98,9 +98,7 @@ fn saved_sources(
                 found.push((data_ms, source))
             }
             Ok(_) => {}
-            Err(error) if is_just_saved => {
-                return Err(error.context("cannot read the saved backup. To restore without it, add --force"));
-            }
+            Err(error) if is_just_saved => report.just_saved_failure = Some(format!("{error:#}")),
             Err(error) => report.unreadable.push(format!("{error:#}")),
         }
     }

@@ -164,12 +164,18 @@ impl Revocations<'_> {
         }
         listed.extend(unsaved);
 
-        // With `--force`, an unreadable backup that was just saved gets the warning below.
-        let required = saved.filter(|_| !args.overrides().contains(&Override::Force));
-        let (copy, report) = self.write_copy(required, &listed).await?;
-        for cause in &report.unreadable {
-            cx.warn(&format!("cannot look for revocations in a saved backup: {cause}"));
+        let (copy, report) = self.write_copy(saved, &listed).await?;
+        let found = Findings::default();
+        if let Some(cause) = &report.just_saved_failure {
+            let refusal = Failure::local(format!("cannot read the saved backup: {cause}"))
+                .advise("To restore without it, add --force");
+            found.refuse_unless(Override::Force, "saved backup", refusal);
         }
+        for cause in &report.unreadable {
+            found.warn(format!("cannot look for revocations in a saved backup: {cause}"));
+        }
+        found.settle(Ok(()), &args.overrides(), cx)?;
+
         if let Some(own) = self.own_key().filter(|own| report.revoked_operators.contains(&own.to_string())) {
             return Err(advice::revoked_operator(&format!("your operator {own} was disabled or deleted")));
         }
@@ -177,16 +183,16 @@ impl Revocations<'_> {
 
         let original = || File::open(args.backup()).map_err(unreadable(args.backup().display()));
         let file = if report.changes.is_empty() { original()? } else { copy };
-        let knows_all = is_complete && report.unreadable.is_empty();
+        let knows_all = is_complete && report.unreadable.is_empty() && report.just_saved_failure.is_none();
         Ok(Amended { file, knowledge: if knows_all { Knowledge::Complete } else { Knowledge::Partial } })
     }
 
-    /// Runs `pi-region describe amended`. It fails if it cannot read the `required` backup.
-    async fn write_copy(&self, required: Option<&Saved>, listed: &[Source]) -> Result<(File, Report)> {
+    /// Runs `pi-region describe amended`.
+    async fn write_copy(&self, saved: Option<&Saved>, listed: &[Source]) -> Result<(File, Report)> {
         let Self { file, region, cx, .. } = *self;
         let mut words = Vec::from(["describe", "amended"].map(OsString::from));
         words.extend(undo::directory(region, cx).map(|dir| option("--saved-dir", &dir)));
-        words.extend(required.map(|saved| option("--just-saved", &saved.path)));
+        words.extend(saved.map(|saved| option("--just-saved", &saved.path)));
 
         // In Kubernetes, the chart's Job adds the other nodes with an operator of its own.
         let of_job = KeyFile::read(&file.keys().job_credential(&region.name)).ok().map(|it| it.access_key);

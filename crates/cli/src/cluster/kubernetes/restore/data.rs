@@ -75,12 +75,12 @@ impl Restore<'_> {
         let look = async |objects: &Objects| {
             let Reports { nodes, silent } = self.ask_nodes(objects).await;
             let has_first = nodes.iter().any(|node| node.id == self.first);
-            if has_first && (silent.is_empty() || overrides.contains(&Override::Force)) {
+            let found = Findings::default();
+            for cause in &silent {
+                found.refuse_unless(Override::Force, "empty volumes", Failure::local(cause.as_str()));
+            }
+            if has_first && !found.has_error(&overrides) {
                 reported = objects.named(POD, &pod_name(self.first)).map(|pod| (nodes, pod.clone()));
-                let found = Findings::default();
-                for cause in silent {
-                    found.refuse_unless(Override::Force, "empty volumes", Failure::local(cause));
-                }
                 return found.settle(Ok(Look::Done), &overrides, cx);
             }
 

@@ -176,6 +176,10 @@ async fn a_restore_saves_the_revocations_until_the_old_nodes_stop() {
         let saved = "--saved-dir ~/.local/state/pi/before-restore/us-central1";
         let report = operator.ok(&format!("pi-region describe amended {saved} us.pibackup </dev/null >~/copy")).await;
         assert_has(&report, &[r#""principal":"late","text":"comes back disabled""#]);
+
+        let cut = "mkdir cut && head -c 9 us.pibackup >cut/us.pibackup && pi-region describe amended";
+        let report = operator.ok(&format!("{cut} --saved-dir cut --just-saved cut/us.pibackup us.pibackup </dev/null")).await;
+        assert_has(&report, &[r#""just_saved_failure":"cut/us.pibackup"#]);
     })
     .await;
 }
