@@ -216,16 +216,17 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let release = Values::from_variables(|name| cx.var(name).map(str::to_owned))?;
     let judge = async || {
         let deployed = read_deployed(file, region, &release, &namespace, cx).await?;
-        let verdict = rules::judge(file, region, &release, &deployed, Timestamp::now())?;
         let found = Findings::default();
-        if !matches!(verdict, Verdict::StartAgain) {
+        let verdict = rules::judge(file, region, &release, &deployed, Timestamp::now());
+        let verdict = verdict.map_err(|refusals| refusals.into_iter().for_each(|it| found.refuse(it))).ok();
+        if !release.is_held {
             // No release waits for a region that is down.
             if deployed.pods.values().any(|pod| pod.serves) {
                 versions::check(file, region, &found, cx).await;
             }
             check_issuers(file, region, &deployed, &found, cx).await;
         }
-        found.settle(Ok(verdict), &[], cx)
+        found.settle(Ok(verdict), &[], cx).map(|verdict| verdict.expect("a refusal ends the command"))
     };
 
     // A refused release leaves a running rollout alone. An accepted one stops it, and is judged

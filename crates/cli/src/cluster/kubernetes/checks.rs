@@ -88,7 +88,7 @@ impl Release<'_> {
 
         if request.overrides.hold.is_none() && !checked.rendered.held_nodes().is_empty() {
             found.refuse(self.values_set_hold());
-        } else if checked.by_helm.as_ref().is_none_or(|helm| helm.is_accepted) {
+        } else {
             found.keep_error(self.check_rules_of_hook(&checked, found));
         }
         self.warn_of_missing_upload_key(&checked.rendered, found).await;
@@ -113,7 +113,7 @@ impl Release<'_> {
     }
 
     /// Refuses a file that conflicts with the region's members. The hook's rules repeat this, but
-    /// need the rendered chart, and end at their first refusal.
+    /// need the rendered chart.
     pub(super) fn check_members(&self, found: &Findings) {
         match &self.leader {
             Ok(seen) => {
@@ -339,7 +339,11 @@ impl Release<'_> {
     fn check_rules_of_hook(&self, checked: &Checked, found: &Findings) -> Result {
         let hooks = checked.rendered.of_app(JOB, HOOK);
         let variables = hooks.iter().flat_map(|job| items(&pod_spec(job)["containers"][0]["env"]));
-        let variables = BTreeMap::from_iter(variables.map(|it| (text(&it["name"]), text(&it["value"]))));
+        let mut variables = BTreeMap::from_iter(variables.map(|it| (text(&it["name"]), text(&it["value"]))));
+        // The templates have the rule on volumes too, and have reported it.
+        if checked.by_helm.as_ref().is_some_and(|helm| !helm.is_accepted) {
+            variables.remove("CHART_STORAGE");
+        }
         let values = Values::from_variables(|name| variables.get(name).map(|value| (*value).to_owned()))?;
 
         let listed =
@@ -360,8 +364,8 @@ impl Release<'_> {
             deployed.stateful_sets.retain(|id, _| stays(id));
         }
 
-        if let Err(refusal) = rules::judge(self.file, self.region, &values, &deployed, jiff::Timestamp::now())
-        {
+        let judged = rules::judge(self.file, self.region, &values, &deployed, jiff::Timestamp::now());
+        for refusal in judged.err().unwrap_or_default() {
             found.refuse(refusal.at(format!("in {}", self.kubectl)));
         }
         Ok(())

@@ -34,23 +34,36 @@ pub(super) fn needs_leader(region: &Region, release: &Values, deployed: &Deploye
     deployed.changes_nodes(region) || (release.is_held && !deployed.stateful_sets.is_empty())
 }
 
-/// Accepts a release, or refuses it.
+/// Accepts a release, or returns a refusal for each independent mistake: in the volumes, the seal
+/// keys and the members.
 pub(in crate::cluster) fn judge(
     file: &ClusterFile<'_>,
     region: &Region,
     release: &Values,
     deployed: &Deployed,
     now: Timestamp,
-) -> Result<Verdict> {
-    check_no_old_volume_starts(region, deployed)?;
-    values::check_volumes(region, release, deployed)?;
-    values::check_seal_keys(region, release, deployed)?;
+) -> Result<Verdict, Vec<Failure>> {
+    let of_values = [
+        values::check_volumes(region, release, deployed),
+        values::check_seal_keys(region, release, deployed),
+    ];
+    let mut refusals = Vec::from_iter(of_values.into_iter().filter_map(Result::err));
 
-    if release.is_held {
-        held::check(file, region, release, deployed, now)?;
-        return Ok(Verdict::StartAgain);
+    // The members of a file from before a restore are wrong too, but must not be corrected.
+    let verdict = check_no_old_volume_starts(region, deployed).and_then(|()| {
+        if release.is_held {
+            held::check(file, region, release, deployed, now).map(|()| Verdict::StartAgain)
+        } else {
+            judge_upgrade(file, region, release, deployed, now)
+        }
+    });
+    match verdict {
+        Ok(verdict) if refusals.is_empty() => Ok(verdict),
+        verdict => {
+            refusals.extend(verdict.err());
+            Err(refusals)
+        }
     }
-    judge_upgrade(file, region, release, deployed, now)
 }
 
 /// Refuses a file from before a restore, whose nodes would start on their old volumes. Only the

@@ -6,8 +6,8 @@
 //! - `down IDS` and `held IDS` change those pods. `uninstalled IDS` leaves only the volumes.
 //! - `leader IDS` reports these voters, which are up if their pods serve. `leader` alone is down.
 //! - `cluster NAME` names the cluster of the namespace's credential.
-//! - `judge IDS removed=IDS CHART_NAME=VALUE…` judges a release, and prints the first sentence of a
-//!   refusal. It is midnight on 1 January 2030.
+//! - `judge IDS removed=IDS CHART_NAME=VALUE…` judges a release, and prints the first sentence of
+//!   each refusal. It is midnight on 1 January 2030.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -74,17 +74,14 @@ impl Script {
         let values = Values::from_variables(|name| variables.get(name).map(|value| (*value).to_owned()));
 
         let (deployed, now) = (self.deployed()?, NOW.parse()?);
+        let values = values.map_err(|refusal| vec![refusal]);
         Ok(match values.and_then(|values| judge(&file, region_of(&file), &values, &deployed, now)) {
             Ok(Verdict::Pass(reason)) => format!("pass: {reason}"),
             Ok(Verdict::Shrink(region)) => {
                 format!("first shrink to {:?}", Vec::from_iter(region.nodes.keys()))
             }
             Ok(Verdict::StartAgain) => "stop the other nodes, and start again".to_owned(),
-            Err(refusal) => {
-                let refusal = refusal.to_string();
-                let sentence = refusal.lines().next().and_then(|line| line.split(". ").next());
-                format!("refused: {}", sentence.unwrap_or_default())
-            }
+            Err(refusals) => Vec::from_iter(refusals.iter().map(first_sentence)).join("\n"),
         })
     }
 
@@ -100,6 +97,12 @@ impl Script {
         let seen = Observed { members: members.collect(), next_id: highest + 1, ..Observed::default() };
         Ok(Deployed { leader: Ok(seen), ..deployed })
     }
+}
+
+fn first_sentence(refusal: &Failure) -> String {
+    let refusal = refusal.to_string();
+    let sentence = refusal.lines().next().and_then(|line| line.split(". ").next());
+    format!("refused: {}", sentence.unwrap_or_default())
 }
 
 fn ids(list: &str) -> Outcome<Vec<u64>> {
