@@ -4,7 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | `machines` | `deploy`, `restart` and `restore`, for machines that `ssh` reaches |
-//! | `options`, `generator`, `preview`, `restore` | what both platforms share |
+//! | `options`, `generator`, `preview`, `outline`, `restore` | what both platforms share |
 //! | `program`, `pi_region` | run other programs |
 //! | `kubernetes` | `deploy` and `restore`, for regions in Kubernetes |
 //! | `rollout` | the command of the Helm chart's Jobs |
@@ -28,6 +28,7 @@ mod logins;
 mod machines;
 mod members;
 mod options;
+mod outline;
 mod pi_region;
 mod preview;
 mod program;

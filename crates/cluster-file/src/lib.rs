@@ -26,6 +26,7 @@ mod ports;
 pub mod reports;
 pub mod restore;
 pub mod revocations;
+pub mod settings;
 pub mod stages;
 #[cfg(test)]
 mod tests;

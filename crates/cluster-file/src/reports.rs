@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// What `install` has found on a machine.
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installed {
     /// Whether its node needs a restart for an installed setting.
     pub node_needs_restart: bool,
@@ -22,6 +22,13 @@ pub struct Installed {
     pub keeps_seal_key: bool,
     /// Whether its node gets another directory for its backups, or none.
     pub changes_backup_dir: bool,
+    /// In a dry run, what its node would do, each as the rest of a sentence with "would". These
+    /// texts are only for the plan that an operator reads.
+    #[serde(default)]
+    pub node_steps: Vec<String>,
+    /// Like `node_steps`, for its gateway.
+    #[serde(default)]
+    pub gateway_steps: Vec<String>,
 }
 
 /// What `restore` has found, also in a dry run.

@@ -7,6 +7,7 @@
 //! | module | job |
 //! |---|---|
 //! | `deploy`, `restart`, `restore` | the commands of those names |
+//! | `plan` | what `deploy` will change |
 //! | `installer`, `accepted` | install the files, and check that the servers have loaded them |
 //! | `gateways` | change gateways one at a time, and check each as a client would |
 //! | `losses` | find what an old clone would take from the cluster |
@@ -19,6 +20,7 @@ mod gateways;
 mod installer;
 mod losses;
 mod pi_region;
+mod plan;
 pub(crate) mod restart;
 pub(crate) mod restore;
 mod ssh;

@@ -7,6 +7,7 @@ use pi_cluster_file::phrases::{
     NEEDS_RESTART, NOT_STARTED, UNTIL_RESTART,
 };
 use pi_cluster_file::reports::{Installed, Restored, Survey};
+use pi_cluster_file::settings::without_login;
 
 use super::pi_region;
 use super::program::Printed;
@@ -23,6 +24,27 @@ pub(super) fn installed(printed: &Printed) -> Installed {
         drops_region: printed.err.contains(UNTIL_RESTART),
         keeps_seal_key: KEEPS_SEAL_KEY.iter().any(|phrase| printed.err.contains(phrase)),
         changes_backup_dir: printed.out.contains(CHANGES_BACKUP_DIR),
+        node_steps: steps(printed, "node "),
+        gateway_steps: steps(printed, GATEWAY_NAME),
+    }
+}
+
+/// The steps in a dry run's lines "HOST: SERVER would STEP", if SERVER starts with `server`.
+fn steps(printed: &Printed, server: &str) -> Vec<String> {
+    let out = printed.out.replace(" trusts ", " would trust ");
+    let lines = out.lines().filter_map(|line| line.split_once(": ")?.1.split_once(" would "));
+    lines.filter(|(name, _)| name.starts_with(server)).map(|(_, step)| step.to_owned()).collect()
+}
+
+/// Hides the logins and queries in the issuers' URLs, which `install` has printed whole.
+pub(super) fn hide_logins(printed: &mut Printed) {
+    let hide = |word: &str| {
+        let (url, punctuation) = word.split_at(word.trim_end_matches(['"', ')', '.', ',']).len());
+        if url.contains("://") { without_login(url) + punctuation } else { word.to_owned() }
+    };
+    let in_line = |line: &str| Vec::from_iter(line.split(' ').map(hide)).join(" ") + "\n";
+    for text in [&mut printed.out, &mut printed.err] {
+        *text = text.lines().map(in_line).collect();
     }
 }
 
@@ -79,6 +101,18 @@ mod tests {
             Installed { gateway_needs_restart: true, ..Installed::default() }
         );
         assert!(parse("", "warning: it serves eu until its next restart\n").drops_region);
+    }
+
+    #[test]
+    fn a_dry_run_has_the_steps_of_each_server_and_shows_no_login() {
+        let out =
+            "a: node 1 of eu would start\na: gateway would write /x\na: gateway: not installed (dry run)\n";
+        let mut printed = printed(out, "warning: a: `keys_url` from unset to \"https://token@a/keys\". If\n");
+        hide_logins(&mut printed);
+        assert_eq!(printed.err, "warning: a: `keys_url` from unset to \"https://***@a/keys\". If\n");
+
+        let Installed { node_steps, gateway_steps, .. } = installed(&printed);
+        assert_eq!([node_steps, gateway_steps], [["start"], ["write /x"]]);
     }
 
     #[test]

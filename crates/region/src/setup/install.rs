@@ -20,10 +20,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_cluster_file::phrases::{GATEWAY_NAME, NEEDS_RESTART, NOT_STARTED};
 use pi_cluster_file::reports::Installed;
+use pi_cluster_file::settings::{self, Change};
 use pi_node::config::{Checked, RELOADED};
 use pi_runtime::{errln, outln};
 use pi_types::phrases::NO_CHANGE_CLAUSE;
-use toml::{Table, Value};
+use toml::Table;
 
 use self::set_aside::{EarlierNode, STAYING};
 use super::bundle::{Bundle, Program, SERIAL_FILE, Server};
@@ -77,7 +78,7 @@ pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine)
     // Install every server even if one fails: a node without data must not block the gateway.
     let mut report = Installed::default();
     let install = |plan: &Plan<'_>| {
-        plan.report_trust(host);
+        plan.report_trust(host, options);
         for warning in &plan.warnings {
             errln!("warning: {host}: {warning}");
         }
@@ -85,7 +86,13 @@ pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine)
         report.keeps_seal_key |= plan.keeps_seal_key;
         report.changes_backup_dir |= plan.changed_settings(&[]).iter().any(|key| key == "backup.dir");
         if options.is_dry_run {
-            return plan.preview(host);
+            let steps = plan.steps(host);
+            plan.preview(host, &steps)?;
+            match plan.server.program {
+                Program::Node => report.node_steps = steps,
+                Program::Gateway => report.gateway_steps = steps,
+            }
+            return Ok(());
         }
 
         let needs_restart = plan.carry_out(host, options, machine)?;
@@ -201,12 +208,15 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// The keys whose values differ from the installed configuration's, except those in `except`.
+    /// How the configuration differs from the installed one.
+    fn changes(&self) -> Vec<Change> {
+        self.old_config.iter().flat_map(|old| settings::changes(old, &self.config)).collect()
+    }
+
+    /// The keys of the [`Self::changes`], except those in `except`.
     fn changed_settings(&self, except: &[&str]) -> Vec<String> {
-        let Some(old) = &self.old_config else { return Vec::new() };
-        let mut keys = differences(old, &self.config);
-        keys.retain(|key| !except.contains(&key.as_str()));
-        keys
+        let changes = self.changes().into_iter();
+        changes.filter(|change| !except.iter().any(|name| change.is_in(name))).map(|it| it.key).collect()
     }
 
     /// Whether this run sets the server up, and so enables its unit. An existing server may be
@@ -243,16 +253,16 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Prints what [`Self::carry_out`] would change.
-    fn preview(&self, host: &str) -> Result<()> {
-        let (server, changes) = (self.name(), self.changes());
-        for change in &changes {
-            outln!("{host}: {server} would {change}");
+    /// Prints the `steps` that [`Self::carry_out`] would take.
+    fn preview(&self, host: &str, steps: &[String]) -> Result<()> {
+        let server = self.name();
+        for step in steps {
+            outln!("{host}: {server} would {step}");
         }
         self.check_has_data()?;
         outln!(
             "{host}: {server}: {} (dry run)",
-            if changes.is_empty() { "unchanged" } else { "not installed" }
+            if steps.is_empty() { "unchanged" } else { "not installed" }
         );
         Ok(())
     }
@@ -413,18 +423,6 @@ fn hand_over_all(dir: &Path, hand_over: &HandOver<'_>) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// The dotted keys at which two configurations differ. A list counts as one value.
-fn differences(old: &Table, new: &Table) -> Vec<String> {
-    let empty = Value::Table(Table::new());
-    let at = |key: &String| match (old.get(key).unwrap_or(&empty), new.get(key).unwrap_or(&empty)) {
-        (Value::Table(old), Value::Table(new)) => {
-            differences(old, new).iter().map(|inner| format!("{key}.{inner}")).collect()
-        }
-        (old, new) => Vec::from_iter((old != new).then(|| key.clone())),
-    };
-    old.keys().chain(new.keys()).collect::<BTreeSet<_>>().into_iter().flat_map(at).collect()
 }
 
 fn lost_data(config: &Checked) -> String {

@@ -11,7 +11,7 @@
 use pi_cluster_file::plan;
 
 use super::ClusterFile;
-use super::region::FileRegion;
+use super::region::{FileRegion, warn_if_redundancy_ends};
 use crate::cluster::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
@@ -34,7 +34,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     }
 
     for (target, seen, changes) in checked {
-        target.warn_if_redundancy_ends(&seen, cx);
+        warn_if_redundancy_ends(target.region, &seen, cx);
         let outcome = if cx.dry_run.is_set() {
             target.print_plan(&changes, cx)
         } else {

@@ -44,8 +44,8 @@ pub(super) struct Change<'a> {
 pub(super) struct Answers {
     /// One text for each thing that would fail.
     pub obstacles: Vec<String>,
-    /// Whether a node or a gateway gets a new pod.
-    pub changes_pods: bool,
+    /// The names of the nodes' and the gateways' workloads that get new pods.
+    pub new_pods: BTreeSet<String>,
 }
 
 /// Who sends a kind of object to Kubernetes in the real change.
@@ -128,7 +128,7 @@ impl Inquiry<'_> {
 
         let mut obstacles = [servers.refusals, rest.refusals, of_claims, shortages].concat();
         obstacles.extend(pods.into_iter().flat_map(|tried| tried.refusals));
-        Answers { obstacles, changes_pods: !needs.changed.is_empty() }
+        Answers { obstacles, new_pods: needs.changed.iter().map(|it| name_of(it).to_owned()).collect() }
     }
 
     /// Whether a workload is new, or its dry run has shown another template than the present one.

@@ -58,6 +58,8 @@ pub(super) struct Checked {
 pub(super) struct HelmChange {
     /// The objects of the last deployed revision. Empty in an installation.
     pub previous: Objects,
+    /// The values of that revision.
+    pub previous_values: Option<Value>,
     /// The values that Helm will get.
     pub values: Value,
     /// Whether the templates' own checks of the namespace, which repeat the hook's, have passed.
@@ -267,7 +269,12 @@ impl Release<'_> {
             }
         };
 
-        let mut change = HelmChange { previous: Objects::default(), values: rendered.values, is_accepted };
+        let mut change = HelmChange {
+            previous: Objects::default(),
+            previous_values: None,
+            values: rendered.values,
+            is_accepted,
+        };
         if let Some(deployed) = history.iter().rfind(|entry| entry["status"] == "deployed") {
             let previous = Revision::read(&self.chart, deployed).await.map_err(unreadable)?;
             let lost = lost_values(&previous.values, &change.values, "");
@@ -284,7 +291,7 @@ impl Release<'_> {
                 ));
                 found.refuse_unless(Override::TakeOver, "values", refusal);
             }
-            change.previous = previous.objects;
+            (change.previous, change.previous_values) = (previous.objects, Some(previous.values));
         }
         Ok((rendered.objects, change))
     }

@@ -54,7 +54,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
     let mut plans = found.settle(Ok(plans), &args.overrides(), cx)?;
     if cx.dry_run.is_set() {
         preview.show_warnings(cx);
-        plans.iter().for_each(|plan| plan.print_for_dry_run(cx));
+        plans.iter().for_each(|plan| plan.print(cx));
         return Ok(());
     }
     drop(preview);
@@ -103,6 +103,9 @@ async fn change(file: &ClusterFile<'_>, plans: &[Plan<'_>], cx: &Context) -> Res
         has_changed_secrets |= plan.release.apply_secrets(cx).await?;
         if let Applier::Helm(helm) = &plan.release.applier {
             plan.roll_out(helm, plan.old_gateway_image(), cx).await?;
+            // The hook has removed them, and Helm deletes its log.
+            let left = plan.leaving().into_iter().map(|id| format!("node/{id} has left the region"));
+            cx.lines(left.map(|line| plan.release.labelled(&line)));
         }
     }
 

@@ -1,4 +1,7 @@
-//! What `pi cluster deploy` will change in one region. Every run prints that before it acts.
+//! What `pi cluster deploy` will change in one region. Every run prints that before it acts, with
+//! the [`lines`].
+
+mod lines;
 
 use std::collections::BTreeSet;
 
@@ -25,6 +28,8 @@ pub(super) struct Plan<'a> {
     pub checked: Checked,
     /// The Secrets that change.
     secrets: Vec<Change>,
+    /// The names of the workloads that get new pods, as far as Kubernetes' dry run shows.
+    new_pods: BTreeSet<String>,
 }
 
 impl<'a> Plan<'a> {
@@ -68,70 +73,23 @@ impl<'a> Plan<'a> {
         release.check_backups_continue(&checked.rendered, found).await;
 
         let secrets = keys::changed_secrets(&release.kubectl, region, preview.dir()).await?;
-        let this = Self { release, checked, secrets };
+        let mut this = Self { release, checked, secrets, new_pods: BTreeSet::new() };
         this.check_obstacles(found).await;
         Ok(this)
     }
 
     /// Refuses a change that Kubernetes would not accept. It only warns if the run changes nothing,
     /// or only renews certificates: the servers load new Secrets even if the upgrade then fails.
-    async fn check_obstacles(&self, found: &Findings) {
+    async fn check_obstacles(&mut self, found: &Findings) {
         let change = admission::Change { held: None, wanted: &self.checked.rendered, secrets: &self.secrets };
         let answers = self.release.ask_kubernetes(&change, found).await;
+        self.new_pods = answers.new_pods;
         let Some(mut finding) = self.release.finding_of(&answers.obstacles) else { return };
 
         // With GitOps, an unchanged Secret and unchanged nodes do not show that nothing changes.
         let is_compared = !self.secrets.is_empty() || self.checked.by_helm.is_some();
-        finding.blocks_repair |= is_compared && !answers.changes_pods && self.changed_objects().is_empty();
+        finding.blocks_repair |= is_compared && self.new_pods.is_empty() && self.changed_objects().is_empty();
         found.push(finding);
-    }
-
-    /// `--dry-run`: prints what would change.
-    pub(super) fn print_for_dry_run(&self, cx: &Context) {
-        let Self { release, .. } = self;
-        cx.lines(self.lines("would").iter().map(|line| release.labelled(&format!("{line} (dry run)"))));
-        cx.line(format!("region/{} passes the checks in {} (dry run)", release.region.name, release.kubectl));
-    }
-
-    /// Prints where the command is about to act, and what it changes there.
-    pub(super) fn print(&self, cx: &Context) {
-        let Release { region, kubectl, .. } = &self.release;
-        cx.show(&format!(
-            "The plan for region {} in {kubectl}:\n- {}",
-            region.name,
-            self.lines("will").join("\n- ")
-        ));
-    }
-
-    /// One line for each change, with the images first. `will` is the lines' auxiliary verb.
-    fn lines(&self, will: &str) -> Vec<String> {
-        let (present, wanted) = (&self.release.objects, &self.checked.rendered);
-        let images = |servers, old: BTreeSet<&str>, new: Option<&str>| {
-            let (old, new) = (Vec::from_iter(old).join(" and "), new.unwrap_or_default());
-            match old.as_str() {
-                "" => format!("the {servers} {will} get the image {new}"),
-                old if old == new => format!("the {servers} keep the image {new}"),
-                old => format!("the {servers} {will} change from the image {old} to {new}"),
-            }
-        };
-        let mut lines = vec![
-            images("nodes", self.present_node_images(), self.nodes_image()),
-            images(
-                "gateways",
-                gateway_image(present).map(|it| self.unpinned(it, gateway_image)).into_iter().collect(),
-                gateway_image(wanted),
-            ),
-        ];
-
-        // This also shows that the upgrade undoes a `kubectl scale`.
-        let replicas = |objects: &Objects| objects.gateways()?["spec"]["replicas"].as_u64();
-        if let Some((old, new)) = replicas(present).zip(replicas(wanted)).filter(|(old, new)| old != new) {
-            lines.push(format!("the number of gateways {will} change from {old} to {new}"));
-        }
-
-        let line = |change: &Change| format!("{} {will} be {}", change.object, change.action.word());
-        lines.extend(self.secrets.iter().chain(&self.changed_objects()).map(line));
-        lines
     }
 
     fn changed_objects(&self) -> Vec<Change> {
@@ -148,6 +106,13 @@ impl<'a> Plan<'a> {
 
     pub(super) fn changes_nodes(&self) -> bool {
         self.release.objects.nodes() != self.checked.rendered.nodes()
+    }
+
+    /// The members and the deployed nodes that the cluster file no longer has in `nodes`.
+    pub(super) fn leaving(&self) -> BTreeSet<u64> {
+        let mut nodes = self.release.objects.nodes();
+        nodes.extend(self.release.leader.iter().flat_map(|seen| seen.members.keys()));
+        &nodes - &self.checked.rendered.nodes()
     }
 
     /// The image that the values give to the nodes.

@@ -49,7 +49,7 @@ impl Causes {
 
 /// The lines that a Job has logged.
 #[derive(Default)]
-struct Log {
+pub(super) struct Log {
     shown: BTreeSet<String>,
     last: Option<String>,
 }
@@ -110,6 +110,7 @@ impl Release<'_> {
     /// Waits briefly for the pods of a region that is not formed yet, and so cannot get ready.
     /// Fails if Kubernetes refuses one, or cannot pull its image.
     pub(super) async fn watch_installation(&self, cx: &Context) -> Result {
+        cx.note(&self.labelled("waiting for the pods to start"));
         let (until, mut causes) = (Instant::now() + INSTALL_WAIT.min(self.file.wait), Causes::default());
         loop {
             let objects = self.kubectl.objects().await.map_err(|it| self.failed("list the pods", &it))?;
@@ -143,6 +144,7 @@ impl Release<'_> {
     /// Shows the log of a rollout Job until it has succeeded. Without a name, that is the newest
     /// Job.
     pub(super) async fn follow_job(&self, name: Option<&str>, cx: &Context) -> Result {
+        cx.note(&self.labelled("waiting for the chart's Job, which adds and restarts nodes"));
         let mut log = Log::default();
         self.wait(cx, async |objects| {
             let jobs = objects.of_app(JOB, ROLLOUT);
@@ -172,8 +174,8 @@ impl Release<'_> {
 
     /// Shows the lines that the Job has not logged before, and returns whether one reports
     /// progress. A cause of the Job's wait does not, even if its text changes.
-    async fn show_log(&self, job: &Value, objects: &Objects, log: &mut Log, cx: &Context) -> bool {
-        let pods = objects.of_app(POD, ROLLOUT);
+    pub(super) async fn show_log(&self, job: &Value, objects: &Objects, log: &mut Log, cx: &Context) -> bool {
+        let pods = objects.of_app(POD, label(job, "app").unwrap_or_default());
         let Some(pod) = pods.iter().rfind(|pod| label(pod, "job-name") == Some(name_of(job))) else {
             return false;
         };

@@ -1,4 +1,4 @@
-//! Runs `helm upgrade`, and shows why the chart's hook does not run, or has refused the release.
+//! Runs `helm upgrade`, and shows what Helm waits for, or why the chart's hook has refused.
 //!
 //! **Invariant:** the hook does not outlive its upgrade. Helm leaves the hook's Job when it is
 //! stopped, and a pod that starts later would remove members, or stop the whole region.
@@ -10,10 +10,10 @@ use serde_json::Value;
 use super::chart::Overrides;
 use super::helm::Helm;
 use super::objects::{HOOK, JOB, Objects, POD, ROLLOUT};
-use super::progress::{Causes, LOOK_EVERY};
+use super::progress::{Causes, LOOK_EVERY, Log};
 use super::release::{Applier, Release};
 use crate::cluster::wait::RetryDeadline;
-use crate::cluster::workload::name_of;
+use crate::cluster::workload::{name_of, text};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -78,18 +78,31 @@ impl Release<'_> {
         .advise(format!("\nTo delete it: {}", self.kubectl.advice(&delete.join(" "))))
     }
 
-    /// Shows why pods do not run, for which Helm would wait without a message. Returns only if the
-    /// hook has not started within `--wait`. A hook that runs limits its own waits.
+    /// Shows what Helm waits for without a message: the hook with its log, and pods that do not
+    /// run. Returns only if the hook has not started within `--wait`. A hook that runs limits its
+    /// own waits.
     async fn watch_hook(&self, earlier: &Objects, cx: &Context) -> Failure {
         let (mut retry, mut causes) = (RetryDeadline::new(self.file.wait), Causes::default());
+        let mut log = Log::default();
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let Ok(objects) = self.kubectl.objects().await else { continue };
-            self.show_causes(&objects, &mut causes, cx).await;
+            let job = new_hook(&objects, JOB, earlier);
+            let phase =
+                new_hook(&objects, POD, earlier).map_or("Pending", |pod| text(&pod["status"]["phase"]));
 
-            let has_started =
-                new_hook(&objects, POD, earlier).is_some_and(|pod| pod["status"]["phase"] != "Pending");
-            if has_started || new_hook(&objects, JOB, earlier).is_none() {
+            let awaited = match (job, phase) {
+                (Some(_), "Pending") => "the pod of the chart's hook to start",
+                (Some(_), "Running") => "the chart's hook, which checks the change and removes leaving nodes",
+                _ => "Helm to apply the release",
+            };
+            retry.note(self.labelled(&format!("waiting for {awaited}")), cx);
+            self.show_causes(&objects, &mut causes, cx).await;
+            if let (Some(job), "Running") = (job, phase) {
+                self.show_log(job, &objects, &mut log, cx).await;
+            }
+
+            if job.is_none() || phase != "Pending" {
                 retry.restart();
             } else if let Err(failure) =
                 retry.pause(&format!("the chart's hook has not started{}", causes.list())).await

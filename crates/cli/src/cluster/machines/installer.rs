@@ -221,16 +221,23 @@ impl InstallOptions<'_> {
         if self.is_for_restore {
             sentences::hide_warnings_of_restore(&mut printed);
         }
+        sentences::hide_logins(&mut printed);
         let installed = sentences::installed(&printed);
         Ok((printed, installed))
     }
 }
 
 /// Prints a machine's output, with its name in every line.
-pub(super) fn show(host: &Host, printed: &Printed, cx: &Context) {
-    let named = |line: &str| {
-        if line.contains(&format!("{host}: ")) { line.to_owned() } else { format!("{host}: {line}") }
-    };
-    printed.err.lines().for_each(|line| cx.note(&named(line)));
-    cx.lines(printed.out.lines().map(named));
+fn show(host: &Host, printed: &Printed, cx: &Context) {
+    show_warnings(host, printed, cx);
+    cx.lines(printed.out.lines().map(|line| named(host, line)));
+}
+
+/// Prints only a machine's standard error.
+pub(super) fn show_warnings(host: &Host, printed: &Printed, cx: &Context) {
+    printed.err.lines().for_each(|line| cx.note(&named(host, line)));
+}
+
+fn named(host: &Host, line: &str) -> String {
+    if line.contains(&format!("{host}: ")) { line.to_owned() } else { format!("{host}: {line}") }
 }

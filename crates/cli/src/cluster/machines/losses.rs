@@ -23,7 +23,7 @@ pub(super) async fn check(
     found: &Findings,
     cx: &Context,
 ) -> Result {
-    let facts = |host: &Host| previewed.get(host).map(|(_, installed)| *installed).unwrap_or_default();
+    let facts = |host: &Host| previewed.get(host).map(|(_, installed)| installed.clone()).unwrap_or_default();
     for (gateway, running) in in_use(file).await {
         file.check_verifiable(gateway, &running.certificates, found, cx)?;
         losses::check_names(file, gateway, &running.certificates, found);

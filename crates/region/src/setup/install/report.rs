@@ -1,16 +1,18 @@
 //! What `install` reports about a [`Plan`]: changes to the CAs, issuers, keys and tokens that a
 //! server trusts, and for `--dry-run` every other change.
 //!
-//! **Invariant:** of a file's content, only names and ids are printed.
+//! **Invariant:** of a file's content, only names and ids are printed. [`settings`] hides what
+//! may be secret in a setting.
 
 use std::collections::BTreeSet;
 
 use pi_auth::pki::Description;
 use pi_cluster_file::phrases::UNTIL_RESTART;
+use pi_cluster_file::settings;
 use pi_runtime::{errln, outln};
 use toml::{Table, Value};
 
-use super::{Data, Files, LATEST, Plan, differences};
+use super::{Data, Files, LATEST, Options, Plan};
 use crate::setup::bundle::{CA_FILE, setting};
 use crate::setup::certificates::{PEM_END, date};
 use crate::setup::stages::{ca_id, is_record};
@@ -20,11 +22,14 @@ type Trust = (String, String);
 
 impl Plan<'_> {
     /// Warns of trust that the file adds, and of issuers and regions that it changes or removes.
-    pub(super) fn report_trust(&self, host: &str) {
+    pub(super) fn report_trust(&self, host: &str, options: &Options<'_>) {
         let trusted = trusted(&self.config, &self.files);
         let Some(old) = &self.old_config else {
-            let all = Vec::from_iter(descriptions(trusted.iter()));
-            return outln!("{host}: {} trusts {}", self.name(), all.join(", "));
+            // A dry run has this among its steps.
+            if !options.is_dry_run {
+                outln!("{host}: {} trusts {}", self.name(), listed(&trusted));
+            }
+            return;
         };
         let warn = |text: String| errln!("warning: {host}: the file {text}. If that is a mistake, {LATEST}");
 
@@ -35,8 +40,8 @@ impl Plan<'_> {
             match entries(&self.config, "issuers").find(|(it, _)| *it == name) {
                 None => warn(format!("no longer has issuer {name}. The node will refuse its tokens")),
                 Some((_, after)) => {
-                    for key in differences(before, after) {
-                        warn(format!("changes the trust in issuer {name}: {}", change(&key, before, after)));
+                    for change in settings::changes(before, after) {
+                        warn(format!("changes the trust in issuer {name}: {change}"));
                     }
                 }
             }
@@ -61,41 +66,57 @@ impl Plan<'_> {
         installed.any(|(name, _)| entries(&self.config, "regions").all(|(kept, _)| kept != name))
     }
 
-    /// The changes that `carry_out` would make, each as the rest of a sentence with "would".
-    pub(super) fn changes(&self) -> Vec<String> {
-        let mut changes = Vec::new();
+    /// What `carry_out` would do, each as the rest of a sentence with "would".
+    pub(super) fn steps(&self, host: &str) -> Vec<String> {
+        let mut steps = Vec::new();
         if let Some(earlier) = &self.earlier {
-            changes.push(format!("stop node {}, and set its data aside", earlier.id()));
+            steps.push(format!("stop node {}, and set its data aside", earlier.id()));
         }
         if let Some((config, Data::ToFormat)) = &self.node {
-            changes.push(format!("format {}", config.plain.data_dir.display()));
-        }
-        for (name, text) in self.files.iter().filter(|(name, text)| self.installed.get(*name) != Some(text)) {
-            let stages = format!(": {}", text.trim().replace('\n', ", "));
-            let detail = if is_record(name) { stages.as_str() } else { "" };
-            changes.push(format!("write {}{detail}", self.key_dir.join(name).display()));
-        }
-        if self.old_config.as_ref() != Some(&self.config) || self.hand_written.is_some() {
-            changes.push(format!("write {}", self.config_path.display()));
+            steps.push(format!("format {}", config.plain.data_dir.display()));
         }
 
+        let changes = self.changes();
+        steps.extend(changes.iter().map(|change| format!("change {change}")));
+        let is_changed = self.old_config.as_ref() != Some(&self.config);
+        if (is_changed && changes.is_empty()) || self.hand_written.is_some() {
+            steps.push(format!("write {}", self.config_path.display()));
+        }
+        let files = self.changed_files();
+        if !files.is_empty() {
+            steps.push(format!("write in {}: {}", self.key_dir.display(), files.join(", ")));
+        }
+
+        let after = trusted(&self.config, &self.files);
         if let Some(old) = &self.old_config {
-            let keys = self.changed_settings(&["issuers"]);
-            changes.extend(keys.iter().map(|key| format!("change {}", change(key, old, &self.config))));
-
-            let (before, after) = (trusted(old, &self.installed), trusted(&self.config, &self.files));
-            changes.extend(
+            let before = trusted(old, &self.installed);
+            steps.extend(
                 descriptions(before.difference(&after)).iter().map(|it| format!("stop trusting {it}")),
             );
+        } else {
+            steps.push(format!("trust {}", listed(&after)));
         }
 
         let pending = self.changed_settings(self.reloaded_settings());
         if self.is_new() {
-            changes.push("start".to_owned());
+            steps.push(format!("start on {host}"));
         } else if !pending.is_empty() {
-            changes.push(format!("need a restart for {}", pending.join(", ")));
+            steps.push(format!("need a restart for {}", pending.join(", ")));
         }
-        changes
+        steps
+    }
+
+    /// The names of the files that change in the key directory. A record has its stages too.
+    fn changed_files(&self) -> Vec<String> {
+        let changed = self.files.iter().filter(|(name, text)| self.installed.get(*name) != Some(text));
+        let describe = |(name, text): (&String, &String)| {
+            if is_record(name) {
+                format!("{name} ({})", text.trim().replace('\n', ", "))
+            } else {
+                name.clone()
+            }
+        };
+        changed.map(describe).collect()
     }
 }
 
@@ -120,7 +141,8 @@ fn trusted(config: &Table, files: &Files) -> BTreeSet<Trust> {
     }
 
     for (name, issuer) in entries(config, "issuers") {
-        all.push((format!("issuer {name} ({})", text(issuer, "url")), name.to_owned()));
+        let url = settings::without_login(&text(issuer, "url"));
+        all.push((format!("issuer {name} ({url})"), name.to_owned()));
         for pem in parts(issuer, "ca", PEM_END) {
             all.push((format!("a CA for the server of issuer {name}"), pem.trim().to_owned()));
         }
@@ -139,6 +161,10 @@ fn descriptions<'a>(trusts: impl Iterator<Item = &'a Trust>) -> BTreeSet<&'a str
     trusts.map(|(description, _)| description.as_str()).collect()
 }
 
+fn listed(trusts: &BTreeSet<Trust>) -> String {
+    Vec::from_iter(descriptions(trusts.iter())).join(", ")
+}
+
 /// The entries of a configuration's list of regions or issuers, with their names.
 fn entries<'a>(config: &'a Table, list: &str) -> impl Iterator<Item = (&'a str, &'a Table)> {
     let entries = config.get(list).and_then(Value::as_array).into_iter().flatten();
@@ -148,14 +174,4 @@ fn entries<'a>(config: &'a Table, list: &str) -> impl Iterator<Item = (&'a str, 
 /// The addresses at which a gateway looks for a region.
 fn contacts(region: &Table) -> BTreeSet<&str> {
     region.get("seeds").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect()
-}
-
-/// Formats the change of a setting: "`key` from OLD to NEW".
-fn change(key: &str, before: &Table, after: &Table) -> String {
-    // A key of `audiences` may contain dots.
-    let value = |table: &Table| {
-        let audience = || table.get("audiences")?.get(key.strip_prefix("audiences.")?);
-        setting(table, key).or_else(audience).map_or("unset".to_owned(), Value::to_string)
-    };
-    format!("`{key}` from {} to {}", value(before), value(after))
 }

@@ -12,7 +12,7 @@ const APPLY_SECRETS: &str = "kubectl apply --server-side -f us-central1/secrets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_installation_names_its_tasks_and_a_dry_run_its_changes_and_neither_shows_a_key() {
     let Some(operator) = Operator::new().await else { return };
-    assert_has(&operator.ok("deploy --new --dry-run").await, &["statefulset/pi-node-1 would be created"]);
+    assert_has(&operator.ok("deploy --new --dry-run").await, &["node/1 would be added"]);
     assert!(!operator.path("keys").exists() && operator.versions().await.is_empty());
 
     let installed = operator.ok("git init -q && deploy --new").await;
@@ -23,6 +23,11 @@ async fn an_installation_names_its_tasks_and_a_dry_run_its_changes_and_neither_s
         &["+ helm upgrade pi ", "secret/pi-node-1 created", "region/us-central1 installed"],
     );
     assert_has(&installed, &tasks);
+    assert_eq!(
+        installed.matches("pi-seal-").count(),
+        1,
+        "the plan names a Secret of its preview: {installed}"
+    );
     assert!(
         !installed.to_lowercase().contains("warning") && !installed.contains("LS0tLS1CRUdJT"),
         "{installed}"
@@ -36,8 +41,8 @@ async fn an_installation_names_its_tasks_and_a_dry_run_its_changes_and_neither_s
     operator
         .write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\ngateway: {replicas: 3}\n");
     let changes = operator.ok("deploy --dry-run").await;
-    assert_has(&changes, &["secret/pi-node-4 would be created", "deployment/pi-gateway would be changed"]);
-    assert!(!changes.contains("pi-node-1") && before == operator.versions().await, "{changes}");
+    assert_has(&changes, &["secret/pi-node-4 would be created", "number of gateways would change"]);
+    assert!(!changes.contains("secret/pi-node-1") && before == operator.versions().await, "{changes}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

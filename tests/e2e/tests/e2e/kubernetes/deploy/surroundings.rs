@@ -142,6 +142,7 @@ async fn an_upgrade_prints_its_plan_and_replaces_what_was_edited_by_hand() {
         "the nodes will change from the image localhost/pi:1 to localhost/pi:2",
         "the gateways will change from the image localhost/pi:1 to localhost/pi:2",
         "the number of gateways will change from 4 to 2",
+        "the nodes 1, 2, 3 will restart",
         "secret/pi-gateway-keys will be changed",
     ];
     assert_has(printed.split_once("The plan").unwrap().1.split_once("+ helm upgrade").unwrap().0, &plan);
@@ -151,7 +152,7 @@ async fn an_upgrade_prints_its_plan_and_replaces_what_was_edited_by_hand() {
     let pin = "kubectl -n $NS set image statefulsets,deployments --all '*=localhost/pi@sha256:1'";
     let unchanged = operator.ok(&format!("{pin} >/dev/null && deploy")).await;
     assert_has(&unchanged, &["the nodes keep the image localhost/pi:2"]);
-    assert!(!unchanged.contains(" will "), "{unchanged}");
+    assert!(!unchanged.contains(" will change "), "{unchanged}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -34,6 +34,7 @@ async fn a_hook_without_a_pod_shows_its_cause_and_does_not_outlive_the_command()
     let Some(operator) = Operator::installed().await else { return };
     let gave_up = operator.ok(&format!("{WITH_HOOK} --wait 1s || echo exit $?")).await;
     assert_has(&gave_up, &["no progress", "the chart's hook has not started", "has no pod yet", "exit 3"]);
+    assert_has(&gave_up, &["waiting for the pod of the chart's hook to start"]);
     assert_eq!(operator.run(HOOKS).await.out, "");
 
     // Job control keeps the shell from ignoring SIGINT in the background.

@@ -249,7 +249,7 @@ async fn a_dry_run_shows_what_would_change_and_changes_nothing() {
     let cluster = generated(THREE_NODES).await;
     let (first, file) = (clone(&cluster, "first").await.join(cluster.host(1)), cluster.bundle(1));
     let new = dry_run(&cluster, &file).await;
-    for text in ["trusts a CA", "would format", "etc/pi-region/seal.keys\n", "would start", "(dry run)"] {
+    for text in ["would trust a CA", "would format", " seal.keys, ", "would start", "(dry run)"] {
         assert_succeeds(&new, text);
     }
     assert!(!cluster.root(1).exists());

@@ -16,9 +16,13 @@ use super::{assert_changes_nothing, formed, run};
 const WITHOUT_JSON: &str = "if [[ $SSH_ORIGINAL_COMMAND = *--json* ]]; then \
      echo \"error: unexpected argument '--json' found\" >&2; exit 2; fi";
 
-/// The output of a command that changes nothing, with `@N` for the address of machine N.
+/// The [`masked`] output of a command that changes nothing.
 async fn output(machines: &Machines, words: &str, code: Exit) -> String {
-    let printed = assert_changes_nothing(machines, words, code).await;
+    masked(machines, &assert_changes_nothing(machines, words, code).await)
+}
+
+/// An output with `@N` for the address of machine N.
+fn masked(machines: &Machines, printed: &str) -> String {
     let mask = |text: String, machine| text.replace(&machines.cluster.host(machine), &format!("@{machine}"));
     let lines = printed.split_inclusive('\n').filter(|line| !pi_test_support::is_waiting_note(line));
     [GATEWAY + 1, GATEWAY, 1, 2, 3].into_iter().fold(lines.collect(), mask)
@@ -30,11 +34,20 @@ async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrid
     let cluster = &machines.cluster;
     let text = fs::read_to_string(cluster.file()).unwrap();
     fs::write(cluster.file(), format!("gateway_names = ['pi.invalid']\n{text}")).unwrap();
-    run(&machines, "deploy", Exit::Success).await;
+    let deployed = masked(&machines, &run(&machines, "deploy", Exit::Success).await);
+    let is_of_plan = |line: &&str| line.starts_with("The plan") || line.starts_with("- ");
+    let plan = deployed.split_inclusive('\n').skip_while(|line| !is_of_plan(line)).take_while(is_of_plan);
+    assert_recorded("machines-real-plan", &plan.collect::<String>());
 
     let text = fs::read_to_string(cluster.file()).unwrap();
-    fs::write(cluster.file(), format!("{text}\nsettings.backup.keep = 5")).unwrap();
+    let issuer = "{ name = 'ci', kind = 'other', url = 'https://hunter2@ci.invalid/a?key=hunter2' }";
+    let changes = format!("removed = [3]\nsettings.backup.keep = 5\nissuers = [{issuer}]");
+    let smaller = text.replace(&format!(", 3 = {:?}", cluster.host(3)), "");
+    fs::write(cluster.file(), format!("gateway_settings.log.level = 'warn'\n{smaller}\n{changes}")).unwrap();
     assert_recorded("machines-plan", &output(&machines, "deploy --dry-run", Exit::Success).await);
+    let earlier = machines.inject(1, Fault::Profile(WITHOUT_JSON));
+    assert_recorded("machines-plan", &output(&machines, "deploy --dry-run", Exit::Success).await);
+    drop(earlier);
 
     // The file loses the name and the backups, and has a certificate that `pi` cannot check.
     create_public_certificate(&machines).await;
