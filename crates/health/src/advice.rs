@@ -43,11 +43,24 @@ impl Setup {
     /// The command that starts or restarts a node. `verb` is that of `systemctl`.
     pub(crate) fn service(self, verb: &str, id: NodeId) -> String {
         match self {
-            Self::Chart => {
-                format!("`kubectl delete pod pi-node-{id}-0`, unless the Helm value `hold` lists the node")
-            }
+            Self::Chart => format!(
+                "`kubectl -n NAMESPACE delete pod pi-node-{id}-0`, unless the Helm value `hold` lists the node"
+            ),
             Self::SingleCommands | Self::ClusterFile => format!("`systemctl {verb} pi-region`"),
         }
+    }
+
+    /// How to change the members: with `command`, or with `edit` of the cluster file.
+    pub(crate) fn change(self, command: &str, edit: &str) -> String {
+        match self {
+            Self::SingleCommands => format!("run {command}"),
+            Self::ClusterFile | Self::Chart => format!("{edit} in the cluster file, then {}", self.deliver()),
+        }
+    }
+
+    /// How to remove a member.
+    pub(crate) fn remove(self, id: NodeId) -> String {
+        self.change(&format!("`pi cluster remove-node {id}`"), &format!("move {id} to `removed`"))
     }
 }
 
@@ -56,22 +69,45 @@ impl Setup {
 pub(crate) struct Region<'a> {
     pub name: &'a str,
     pub setup: Setup,
+    /// Without a majority of the voters, no member can be added, replaced or moved.
+    pub has_majority: bool,
 }
 
 impl Region<'_> {
     /// How to change the members: with `verb` of `pi cluster`, or with `edit` of the cluster file.
     pub(crate) fn change(self, verb: &str, edit: &str) -> String {
-        match self.setup {
-            Setup::SingleCommands => format!("run `pi cluster {verb} -r {self}`"),
-            Setup::ClusterFile | Setup::Chart => {
-                format!("{edit} in the cluster file, then {}", self.setup.deliver())
-            }
+        if !self.has_majority {
+            return "follow the advice for NO_QUORUM, because the members cannot change without a majority"
+                .to_owned();
         }
+        self.setup.change(&format!("`pi cluster {verb} -r {self}`"), edit)
     }
 
     /// How to replace a node.
     pub(crate) fn replace(self, id: NodeId) -> String {
         self.change(&format!("replace-node {id}"), &format!("move {id} to `removed` and add a new id"))
+    }
+
+    /// A sentence to append to the remedy for a silent node. A pod's name never changes.
+    pub(crate) fn if_moved(self, id: NodeId) -> String {
+        let step = match self.setup {
+            Setup::SingleCommands => &format!("run `pi cluster move-node {id} --address ADDRESS -r {self}`"),
+            Setup::ClusterFile => "follow /usr/share/doc/pi-secrets/operating/scaling.md#move-a-node",
+            Setup::Chart => return String::new(),
+        };
+        format!(". If the node has a new address, {step}")
+    }
+
+    /// How to start the region again from one surviving disk.
+    pub(crate) fn recover(self) -> String {
+        let guide = "/usr/share/doc/pi-secrets/operating/backups.md#a-majority-is-lost-for-good";
+        match self.setup {
+            Setup::Chart => format!(
+                "replace the lost ids in the cluster file, and hold a surviving node for a recovery: `pi \
+                 cluster deploy -f FILE -r {self} --hold ID` ({guide})"
+            ),
+            Setup::SingleCommands | Setup::ClusterFile => format!("use `pi-region recover` ({guide})"),
+        }
     }
 }
 

@@ -26,8 +26,8 @@ const BEHIND_MAX: u64 = 10_000;
 
 /// All alarms of a region: first those of the region as a whole, then each node's.
 pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
-    let region = Region { name: region, setup: seen.setup };
     let health = &seen.health();
+    let region = Region { name: region, setup: seen.setup, has_majority: health.voters_missing() == 0 };
     let mut all = check_region(seen, health, region);
     all.extend(check_changes(seen, health));
     all.extend(crate::revocations::alarms(seen, health, region));
@@ -36,14 +36,13 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     all.extend(crate::issuers::alarms(seen));
     all.extend(crate::loaded::alarms(seen));
 
-    let has_majority = health.voters_missing() == 0;
     let voters = all_voters(health);
     for node in &seen.nodes {
         let id = node.id;
         if let (Err(silence), None) = (&node.status, &node.brief) {
             // If our own data directory was replaced, all peers refuse us. Blame us, and only once.
             let id = silence.node_with_other_store().unwrap_or(id);
-            let alarm = unreachable_alarm(silence, id, region, has_majority);
+            let alarm = unreachable_alarm(silence, id, region);
             if !all.iter().any(|other| other.name == alarm.name && other.node_id == id) {
                 all.push(alarm);
             }
@@ -52,15 +51,11 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
 
         if !voters.contains(&id) {
             let text = format!("node {id} receives the Raft log, but is not a voter");
-            let remedy = match region.setup {
-                Setup::SingleCommands => format!(
-                    "to make node {id} a voter: `pi cluster add-node {id} -r {region}`. To remove it: \
-                     `pi cluster remove-node {id} -r {region}`"
-                ),
-                Setup::ClusterFile | Setup::Chart => {
-                    "finish the change: `pi cluster apply -f FILE`".to_owned()
-                }
-            };
+            let remedy = format!(
+                "to make the node a voter, {}. To remove it, {}",
+                region.change(&format!("add-node {id}"), &format!("keep {id} in `nodes`")),
+                region.change(&format!("remove-node {id}"), &format!("move {id} to `removed`"))
+            );
             all.push(alarm(Name::NoVote, id, text, remedy));
         }
         if let Ok(status) = &node.status {
@@ -87,8 +82,8 @@ fn check_majority(health: &Health, region: Region<'_>) -> Option<Alarm> {
     let is_up = |id: &NodeId| health.nodes.contains_key(id);
     let down: Vec<_> = voters.iter().filter(|id| !is_up(id)).map(u64::to_string).collect();
 
-    if health.voters_missing() > 0 {
-        return Some(no_quorum(health, &down));
+    if !region.has_majority {
+        return Some(no_quorum(health, &down, region));
     }
 
     if health.leader.is_none() && count > 0 {
@@ -97,9 +92,9 @@ fn check_majority(health: &Health, region: Region<'_>) -> Option<Alarm> {
         let remedy = match unrecorded {
             Some(id) if !down.is_empty() => format!(
                 "start node {} so that a leader can be elected. The region was just restored from a \
-                 backup, so node {id} cannot vote yet. If you cannot start another node, use `pi-region \
-                 recover` (/usr/share/doc/pi-secrets/operating/backups.md)",
-                down.join(" or ")
+                 backup, so node {id} cannot vote yet. If you cannot start another node, {}",
+                down.join(" or "),
+                region.recover()
             ),
             _ => "an election may be in progress: retry in a second. If there is still no leader, check the \
                  nodes' logs"
@@ -115,7 +110,7 @@ fn check_majority(health: &Health, region: Region<'_>) -> Option<Alarm> {
 }
 
 /// The alarm of a region that has too few voters. `down` has the ids of those that do not answer.
-fn no_quorum(health: &Health, down: &[String]) -> Alarm {
+fn no_quorum(health: &Health, down: &[String], region: Region<'_>) -> Alarm {
     let voters = all_voters(health);
     let count = voters.len();
     let missing = health.voters_missing();
@@ -144,15 +139,21 @@ fn no_quorum(health: &Health, down: &[String]) -> Alarm {
     } else if down.len() < missing {
         format!(
             "no node can be replaced without a quorum. Start {missing} of these nodes with their original \
-             data directories. If those are lost, use `pi-region recover`, and count no node that has lost \
-             data as a survivor (/usr/share/doc/pi-secrets/operating/backups.md)"
+             data directories. If those are lost, {}, and count no node that has lost data as a survivor",
+            region.recover()
         )
     } else {
+        let caution = match region.setup {
+            Setup::Chart => "Never delete their claims: that loses acknowledged writes",
+            Setup::SingleCommands | Setup::ClusterFile => {
+                "Never run `pi-region init` on them: that loses acknowledged writes. If their addresses \
+                 changed, set `raft.moved` (/usr/share/doc/pi-secrets/operating/scaling.md)"
+            }
+        };
         format!(
-            "start {missing} of the missing nodes with their existing data directories. Never run \
-             `pi-region init` on them: that loses acknowledged writes. If their addresses changed, set \
-             `raft.moved` (/usr/share/doc/pi-secrets/operating/scaling.md). If most disks are \
-             permanently lost, use `pi-region recover` (/usr/share/doc/pi-secrets/operating/backups.md)"
+            "start {missing} of the missing nodes with their existing data directories. {caution}. If most \
+             disks are permanently lost, {}",
+            region.recover()
         )
     };
     alarm(Name::NoQuorum, 0, text, remedy)
@@ -165,7 +166,7 @@ fn check_region(seen: &Inspection, health: &Health, region: Region<'_>) -> Vec<A
     let storing = seen.answering().filter(|(id, _)| !health.is_reverted(*id));
     let free = storing.map(|(id, status)| (id, status.disk_free_bytes)).collect();
     // Without a majority, `NO_QUORUM` already explains why writes fail.
-    if health.voters_missing() == 0
+    if region.has_majority
         && let Some(full) = full_disks(&seen.members.voter_sets, &free, seen.limits.room, None)
     {
         let why = format!("{} of {} nodes are out of disk space", full.nodes.len(), full.voters);
@@ -272,7 +273,7 @@ fn states_differ(seen: &Inspection) -> Option<(NodeId, NodeId, u64)> {
     None
 }
 
-fn unreachable_alarm(silence: &PeerError, id: NodeId, region: Region<'_>, has_majority: bool) -> Alarm {
+fn unreachable_alarm(silence: &PeerError, id: NodeId, region: Region<'_>) -> Alarm {
     let replace = region.replace(id);
     let start = format!("start the node ({})", region.setup.service("start", id));
     let (name, remedy) = match silence.reason.as_deref() {
@@ -290,17 +291,10 @@ fn unreachable_alarm(silence: &PeerError, id: NodeId, region: Region<'_>, has_ma
                 ),
             )
         }
-        // Without a majority, no member can be replaced or moved.
-        _ if !has_majority => (Name::NodeSilent, start),
+        _ if !region.has_majority => (Name::NodeSilent, start),
         _ => {
-            let move_node = format!("`pi cluster move-node {id} --address ADDRESS -r {region}`");
-            (
-                Name::NodeSilent,
-                format!(
-                    "{start}. If the node's disk or machine is lost, {replace}. If the node has a \
-                     new address, run {move_node}"
-                ),
-            )
+            let if_moved = region.if_moved(id);
+            (Name::NodeSilent, format!("{start}. If the node's disk or machine is lost, {replace}{if_moved}"))
         }
     };
 

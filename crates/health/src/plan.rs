@@ -60,8 +60,8 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
         // replace `old`, and the request is probably a mistake.
         if let Some(old) = old.filter(|old| members.voters.contains(old)) {
             return Err(Refusal::NotReady(format!(
-                "node {node} is already a voter, so it cannot replace node {old}. To remove node {old}: \
-                 `pi cluster remove-node {old}`"
+                "node {node} is already a voter, so it cannot replace node {old}. To remove node {old}, {}",
+                seen.setup.remove(old)
             )));
         }
         return old.map_or(Ok(Next::Done), |old| remove(seen, old));
@@ -84,8 +84,8 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
     if members.unrecorded().contains(&node) {
         return Err(Refusal::NotReady(format!(
             "node {node} cannot become a voter yet. After a restore from backup, a majority of the \
-             original voters must be running. Start those nodes, or remove the lost ones (`pi cluster \
-             remove-node`)"
+             original voters must be running. Start those nodes, or remove the lost ones: {}",
+            seen.setup.change("`pi cluster remove-node`", "move their ids to `removed`")
         )));
     }
     if health.nodes[&node].is_reverted {
@@ -118,9 +118,9 @@ pub fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
         match seen.status(id) {
             None => {
                 return Err(Refusal::NotReady(format!(
-                    "cannot get the version of node {id}: {}. Start the node, or remove it (`pi cluster \
-                     remove-node {id}`)",
-                    seen.silence(id)
+                    "cannot get the version of node {id}: {}. Start the node, or remove it: {}",
+                    seen.silence(id),
+                    seen.setup.remove(id)
                 )));
             }
             Some(status) if status.log_format < latest => {
@@ -154,7 +154,8 @@ pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
     if voters.is_empty() {
         return Err(Refusal::NotReady(format!(
             "node {node} is the only voter, so removing it would lose the region's data. Add another node \
-             first (`pi cluster add-node`)"
+             first: {}",
+            seen.setup.change("`pi cluster add-node`", "list it")
         )));
     }
     seen.health().check_voters(voters)?;

@@ -408,7 +408,6 @@ fn data_lost_names_the_node_whose_store_changed() {
         peer.status = Err(PeerError { reason: Some(reason::OTHER_STORE.into()), text: text.into() });
     }
     assert_eq!(names(&seen), ["NO_QUORUM 0", "DATA_LOST 1"]);
-    assert!(alarms(&seen, "eu")[1].remedy.contains("replace-node 1 "));
 }
 
 #[test]

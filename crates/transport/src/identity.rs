@@ -124,8 +124,8 @@ fn check_store(node: NodeId, joined_with: StoreId, now: StoreId) -> Result<(), E
     }
     Err(Error::OtherStore(format!(
         "node {node} {JOINED_WITH_STORE} {joined_with} but now has store {now} (a store is a data \
-         directory). Because its data directory was replaced, the node cannot vote or replicate. Put the \
-         original directory back, or run `pi cluster replace-node {node}`"
+         directory). Because its data directory was replaced, the node cannot vote or replicate. It needs \
+         its original directory, or a replacement with a new id"
     )))
 }
 

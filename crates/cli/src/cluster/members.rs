@@ -104,8 +104,8 @@ pub(super) async fn drain(region: Region<'_>, node_id: u64) -> Result<Done> {
         return Ok(Done::line(format!("node/{node_id} can be drained; node/{leader} would be the leader")));
     }
 
-    let note = "restart the node now (`systemctl restart pi-region`). It cannot become the leader until it \
-                has restarted";
+    let note = "restart the node now (`systemctl restart pi-region`, or delete its pod). It cannot become \
+                the leader until it has restarted";
     let line = format!("node/{node_id} drained; node/{leader} leads");
     Ok(Done { note: Some(note.to_owned()), ..Done::line(line) })
 }

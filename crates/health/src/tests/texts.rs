@@ -88,7 +88,11 @@ fn a_remedy_has_the_commands_of_the_regions_setup() {
     for (seen, parts) in [
         (
             drained,
-            ["`systemctl restart pi-region`", "`systemctl restart", "`kubectl delete pod pi-node-2-0`"],
+            [
+                "`systemctl restart pi-region`",
+                "`systemctl restart",
+                "`kubectl -n NAMESPACE delete pod pi-node-2-0`",
+            ],
         ),
         (
             expiring,
@@ -115,6 +119,35 @@ fn a_replacement_is_advised_only_while_a_majority_is_up() {
     };
     assert_has(&remedy_for_node_3(Some(9)), "replace-node 3");
     assert_eq!(remedy_for_node_3(None), "start the node (`systemctl start pi-region`)");
+}
+
+#[test]
+fn no_remedy_names_a_command_that_the_regions_setup_or_state_would_refuse() {
+    let one_silent = seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, Some(9)), (3, None)]);
+    let learner = seen(&[&[1, 2]], &[(1, Some(9)), (2, Some(9)), (3, Some(9))]);
+    let mut two_wiped = three();
+    for peer in &mut two_wiped.nodes[1..] {
+        peer.status = Err(PeerError { reason: Some(reason::OTHER_STORE.into()), text: String::new() });
+    }
+    let remedies = |seen: &Inspection, setup| {
+        let all = alarms(&Inspection { setup, ..seen.clone() }, "eu");
+        Vec::from_iter(all.into_iter().map(|alarm| alarm.remedy)).join("\n")
+    };
+
+    for seen in [&one_silent, &learner, &two_wiped] {
+        let (on_machines, in_pods) = (remedies(seen, Setup::ClusterFile), remedies(seen, Setup::Chart));
+        for command in ["add-node", "replace-node", "remove-node", "move-node", "cluster apply"] {
+            assert!(!on_machines.contains(command) && !in_pods.contains(command), "{on_machines}\n{in_pods}");
+        }
+        assert!(!in_pods.contains("systemctl") && !in_pods.contains("`pi-region "), "{in_pods}");
+    }
+
+    // Without a majority, only a recovery changes the members.
+    assert_has(&remedies(&two_wiped, Setup::Chart), "`pi cluster deploy -f FILE -r eu --hold ID`");
+    for setup in [Setup::SingleCommands, Setup::ClusterFile, Setup::Chart] {
+        let text = remedies(&two_wiped, setup);
+        assert!(!text.contains("`pi cluster deploy -f FILE`") && !text.contains("replace-node"), "{text}");
+    }
 }
 
 #[test]

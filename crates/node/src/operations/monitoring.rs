@@ -59,9 +59,9 @@ impl Monitoring {
             CheckResult::Passed
         } else {
             Unready(
-                "the node belongs to no region yet. With a cluster file, run `pi cluster apply`; a node that \
-                 lost its disk needs a new id there. Without one, run `pi cluster add-node`, or `pi cluster \
-                 replace-node` after a lost disk. Run `pi cluster form` only to create a new region",
+                "the node belongs to no region yet. With a cluster file, run `pi cluster deploy -f FILE`; a \
+                 node that lost its disk needs a new id there. Without one, run `pi cluster add-node`, or `pi \
+                 cluster replace-node` after a lost disk. Run `pi cluster form` only to create a new region",
             )
         }
     }

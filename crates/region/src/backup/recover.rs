@@ -195,7 +195,7 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
         "1. If node addresses have changed, list the new ones in `raft.moved` on each node \
          (/usr/share/doc/pi-secrets/operating/scaling.md).\n\
          2. Start the surviving nodes: `pi-region serve`\n\
-         3. Replace the lost nodes: `pi cluster replace-node`"
+         3. Replace the lost nodes: in the cluster file, or without one with `pi cluster replace-node`"
     };
     ensure!(
         QuorumState::of(&me.voters, &left).missing > 0,
