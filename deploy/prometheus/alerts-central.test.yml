@@ -61,7 +61,7 @@ tests:
           - exp_labels: { severity: "page" }
             exp_annotations:
               summary: "Prometheus cannot scrape any pi-region node: either all are down, or monitoring is broken"
-              action: "run `pi cluster status`, check the Prometheus targets page, and check that the scraper's certificate has not expired"
+              action: "run `pi cluster status --all-regions`, check the Prometheus targets page, and check that the scraper's certificate has not expired"
       - { eval_time: 6m, alertname: PiNoGatewayScraped, exp_alerts: [] }
   - name: all gateways are down, with fixed targets
     interval: 1m

@@ -14,7 +14,7 @@ tests:
           - exp_labels: { instance: "a", job: "pi-region", severity: "ticket" }
             exp_annotations:
               summary: "pi-region on a does not answer"
-              action: "run `systemctl status pi-region` and `pi cluster status`"
+              action: "run `systemctl status pi-region` on its machine, or `kubectl get pods -A -l app=pi-region`, and then `pi cluster status --all-regions`"
   - interval: 1m
     input_series:
       - { series: 'pi_region_clock_peer_ahead_seconds{region="us",node="1",peer="2",instance="1",job="pi-region"}', values: "86400x10" }
@@ -64,7 +64,7 @@ tests:
           - exp_labels: { node: "1", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "the disk of node 1 of us takes 508.9ms to sync"
-              action: "check the disk's health and load, or run `pi cluster replace-node 1 -r us`"
+              action: "check the disk's health and load, or replace the node: move 1 to `removed` and add a new id in the cluster file, then run `pi cluster deploy -f FILE`"
   - interval: 1m
     input_series:
       - { series: 'pi_region_writes_refused{region="us",node="1",instance="1",job="pi-region"}', values: "1x10" }
@@ -75,7 +75,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "page" }
             exp_annotations:
               summary: "the disks of most nodes of us are full: creates and updates are refused"
-              action: "free disk space on the nodes; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
+              action: "enlarge the nodes' disks or free space, or in Kubernetes enlarge their claims; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
   - interval: 1m
     input_series:
       - { series: 'pi_region_disk_free_bytes{region="us",node="1",instance="1",job="pi-region"}', values: "536870912x10" }
@@ -87,7 +87,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "page" }
             exp_annotations:
               summary: "node 1 of us has 512MiB free on its disk"
-              action: "free disk space, or run `pi cluster replace-node 1 -r us`"
+              action: "enlarge the disk or free space, or in Kubernetes enlarge the claim data-pi-node-1-0; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
   - interval: 1m
     input_series:
       - { series: 'pi_region_disk_free_bytes{region="us",node="1",instance="1",job="pi-region"}', values: "100000000000-100000000x150" }
@@ -98,7 +98,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "the disk of node 1 of us will be full within a day"
-              action: "free disk space, or run `pi cluster replace-node 1 -r us`"
+              action: "enlarge the disk or free space, or in Kubernetes enlarge the claim data-pi-node-1-0; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
   - interval: 1m
     input_series:
       - { series: 'pi_region_audit_failing{region="us",node="1",instance="1",job="pi-region"}', values: "1x10" }
@@ -483,7 +483,7 @@ tests:
           - exp_labels: { region: "us", node: "1", severity: "ticket" }
             exp_annotations:
               summary: "node 1 runs, but is not a member of us"
-              action: "add the node with `pi cluster add-node`, or form a new region with `pi cluster form`; if the node was removed, stop it"
+              action: "if the node has lost its disk, follow the advice of `pi cluster status -r us`. If it is new, run `pi cluster deploy -f FILE` with the cluster file. If it was removed, stop it"
       - eval_time: 61m
         alertname: PiBackupMissing
   - name: backups never succeeded (1), stopped (2), are not scheduled (3), are not due (4)
@@ -647,7 +647,7 @@ tests:
           - exp_labels: { disk: "audit", node: "2", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "the audit disk of node 2 of us takes 150ms to sync"
-              action: "check the disk's health and load, or run `pi cluster replace-node 2 -r us`"
+              action: "check the disk's health and load, or replace the node: move 2 to `removed` and add a new id in the cluster file, then run `pi cluster deploy -f FILE`"
       - eval_time: 3m
         alertname: PiRegionDiskStalls
         exp_alerts: []

@@ -22,7 +22,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "Prometheus cannot scrape any pi-region node: either all are down, or monitoring is broken"
-          action: "run `pi cluster status`, check the Prometheus targets page, and check that the scraper's certificate has not expired"
+          action: "run `pi cluster status --all-regions`, check the Prometheus targets page, and check that the scraper's certificate has not expired"
       - alert: PiNoGatewayScraped
         # `absent` also covers targets that vanish with their pods. Without nodes: PiNoNodeScraped.
         expr: absent(up{job="pi-gateway"} == 1) and on () count(up{job="pi-region"} == 1)

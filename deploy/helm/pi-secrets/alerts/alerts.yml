@@ -1,6 +1,7 @@
 # Alerts for every Prometheus, whether it scrapes one machine or all. No rule here may assume that
 # it sees a whole region: use pi_region_alarms, which each node computes by asking its peers, or
 # put the rule into alerts-central.yml.
+# An action must work on machines and in Kubernetes, because a rule cannot tell them apart.
 # `page`: users notice, or will within the hour, or data is at risk. `ticket`: look at it today.
 groups:
   - name: pi-region
@@ -11,7 +12,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.job }} on {{ $labels.instance }} does not answer"
-          action: "run `systemctl status {{ $labels.job }}` and `pi cluster status`"
+          action: "run `systemctl status {{ $labels.job }}` on its machine, or `kubectl get pods -A -l app={{ $labels.job }}`, and then `pi cluster status --all-regions`"
       - alert: PiRegionWithoutLeader
         # A node that is cut off does not page if this Prometheus also sees the leader.
         expr: >-
@@ -74,7 +75,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "node {{ $labels.node }} runs, but is not a member of {{ $labels.region }}"
-          action: "add the node with `pi cluster add-node`, or form a new region with `pi cluster form`; if the node was removed, stop it"
+          action: "if the node has lost its disk, follow the advice of `pi cluster status -r {{ $labels.region }}`. If it is new, run `pi cluster deploy -f FILE` with the cluster file. If it was removed, stop it"
       - alert: PiRegionLeaderUnsteady
         expr: increase(pi_region_raft_leader_changes_total[15m]) > 3
         labels: { severity: ticket }
@@ -96,7 +97,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "the disk of node {{ $labels.node }} of {{ $labels.region }} takes {{ $value | humanizeDuration }} to sync"
-          action: "check the disk's health and load, or run `pi cluster replace-node {{ $labels.node }} -r {{ $labels.region }}`"
+          action: "check the disk's health and load, or replace the node: move {{ $labels.node }} to `removed` and add a new id in the cluster file, then run `pi cluster deploy -f FILE`"
       - alert: PiRegionSyncsSlow
         # From probes, so it also fires for the audit disk and in an idle region.
         expr: pi_region_disk_sync_seconds >= 0.1
@@ -104,7 +105,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "the {{ $labels.disk }} disk of node {{ $labels.node }} of {{ $labels.region }} takes {{ $value | humanizeDuration }} to sync"
-          action: "check the disk's health and load, or run `pi cluster replace-node {{ $labels.node }} -r {{ $labels.region }}`"
+          action: "check the disk's health and load, or replace the node: move {{ $labels.node }} to `removed` and add a new id in the cluster file, then run `pi cluster deploy -f FILE`"
       - alert: PiRegionDiskStalls
         expr: pi_region_disk_sync_seconds >= 1
         for: 30s
@@ -134,14 +135,14 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the disks of most nodes of {{ $labels.region }} are full: creates and updates are refused"
-          action: "free disk space on the nodes; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
+          action: "enlarge the nodes' disks or free space, or in Kubernetes enlarge their claims; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
       - alert: PiRegionDiskLow
         expr: pi_region_disk_free_bytes < 2 * pi_region_disk_floor_bytes
         for: 1m
         labels: { severity: page }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.region }} has {{ $value | humanize1024 }}B free on its disk"
-          action: "free disk space, or run `pi cluster replace-node {{ $labels.node }} -r {{ $labels.region }}`"
+          action: "enlarge the disk or free space, or in Kubernetes enlarge the claim data-pi-node-{{ $labels.node }}-0; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
       - alert: PiRegionDiskFills
         # The hour's wait keeps a short burst of writes, or a new Prometheus, from counting as a
         # trend.
@@ -150,7 +151,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "the disk of node {{ $labels.node }} of {{ $labels.region }} will be full within a day"
-          action: "free disk space, or run `pi cluster replace-node {{ $labels.node }} -r {{ $labels.region }}`"
+          action: "enlarge the disk or free space, or in Kubernetes enlarge the claim data-pi-node-{{ $labels.node }}-0; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
       - alert: PiRegionAuditFailing
         expr: pi_region_audit_failing == 1
         for: 1m

@@ -1,6 +1,6 @@
 {{- /*
-Pi's alerts for the Prometheus Operator. A chart can read only its own files, so `alerts` has copies
-of those in deploy/prometheus.
+Pi's alerts for the Prometheus Operator. A chart can read only its own files, so the rules are in
+`alerts`, and deploy/prometheus links to them.
 
 Stored data: with `--reuse-values`, a release that began with the chart of 0.13.0 lacks the defaults
 below `prometheusRules`. So this file repeats them.

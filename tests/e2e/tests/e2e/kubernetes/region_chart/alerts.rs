@@ -1,18 +1,9 @@
-//! The PrometheusRules that the chart creates from its copies of Pi's alerts.
+//! The PrometheusRules that the chart creates from Pi's alerts.
 
 use pi_e2e::files::read;
 use serde_json::Value;
 
 use super::Release;
-
-#[test]
-fn the_chart_has_the_current_alerts() {
-    for name in ["alerts.yml", "alerts-central.yml"] {
-        let (original, copy) =
-            (format!("deploy/prometheus/{name}"), format!("deploy/helm/pi-secrets/alerts/{name}"));
-        assert!(read(&original) == read(&copy), "the copy is outdated: run `cp {original} {copy}`");
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_value_creates_the_alerts_and_another_changes_the_limit_for_backups() {
