@@ -11,7 +11,7 @@ use pi_e2e::command::{program, succeed};
 use pi_e2e::files::{read, root};
 use pi_e2e::kubelet::Fixture;
 use pi_e2e::{Exit, Prometheus, Series, TestCluster, US, eventually, one_region, payload, request};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Values for Grafana's variables. The rate interval is longer than the test.
 const VARIABLES: [(&str, &str); 2] = [("$__rate_interval", "5m"), ("$region", ".*")];
@@ -56,6 +56,11 @@ fn panels() -> Vec<(String, String, String)> {
         }
     }
     panels
+}
+
+/// The query of a panel that has only one.
+fn query_of(title: &str) -> String {
+    panels().into_iter().find(|(it, ..)| it == title).unwrap().1
 }
 
 /// Sends one valid and one invalid request.
@@ -137,7 +142,8 @@ async fn every_panel_shows_something(prometheus: &Prometheus, fixture: &Fixture)
     fixture.is_pulled("app", &digest).await;
 
     let panels = panels();
-    for (title, expression, legend) in &panels {
+    // No sync runs here, so only made-up series fill its panel.
+    for (title, expression, legend) in panels.iter().filter(|(title, ..)| title != "Syncs") {
         let shows = || async {
             send_requests(&fixture.client).await;
             let series =
@@ -215,6 +221,9 @@ async fn a_central_prometheus_fills_every_panel_and_alerts_only_on_failures() {
         };
         eventually(&format!("{name} fires without a majority"), firing).await.unwrap();
     }
+    let no_quorum = format!("({}) and on (alarm) pi_region_alarms{{alarm='NO_QUORUM'}}", query_of("Alarms"));
+    holds(&prometheus, &no_quorum).await;
+    holds(&prometheus, &format!("({}) == 2", query_of("Servers that do not answer"))).await;
     all_gateways_down_pages(&prometheus, &mut fixture.cluster).await;
 
     // An alert on a series that no process exports would never fire.
@@ -290,6 +299,56 @@ fn every_alert_fires_when_it_should_and_names_the_next_command() {
             names.filter(|name| !tests.contains(&format!("alertname: {name}\n"))).collect();
         assert!(untested.is_empty(), "{stem}.test.yml has nothing about {untested:?}");
     }
+}
+
+#[test]
+fn the_dashboards_first_row_tells_good_states_from_bad_and_unknown_ones() {
+    if let Some(why) = Prometheus::skip_reason() {
+        pi_test_report::skip(why);
+        return;
+    }
+    // The region `wiped` has only a node without data, which knows of no alarm and no backup.
+    let series = [
+        ("pi_region_member{region='us',node='1'}", 1),
+        ("pi_region_member{region='eu',node='1'}", 1),
+        ("pi_region_member{region='wiped',node='1'}", 0),
+        ("pi_region_alarms{region='us',node='1',alarm='DATA_LOST'}", 0),
+        ("pi_region_alarms{region='eu',node='1',alarm='DATA_LOST'}", 2),
+        ("pi_region_alarms{region='eu',node='1',alarm='DISK_LOW'}", 0),
+        ("pi_region_alarms{region='wiped',node='1',alarm='DATA_LOST'}", 0),
+        ("pi_region_backup_last_timestamp_seconds{region='us',node='1'}", 20),
+        ("pi_region_backup_last_timestamp_seconds{region='us',node='2'}", 0),
+        ("pi_region_backup_last_timestamp_seconds{region='eu',node='1'}", 0),
+        ("pi_region_backup_last_timestamp_seconds{region='wiped',node='1'}", 0),
+        ("up{job='pi-sync',instance='down'}", 0),
+        ("up{job='pi-sync',instance='behind'}", 1),
+        ("pi_sync_region_connected{job='pi-sync',instance='behind'}", 1),
+        ("pi_sync_out_of_date{job='pi-sync',instance='behind'}", 3),
+        ("pi_sync_region_connected{job='pi-sync',instance='cut-off'}", 0),
+        ("pi_sync_out_of_date{job='pi-sync',instance='cut-off'}", 0),
+    ];
+    let shown: [(&str, &[(&str, i32)]); 3] = [
+        ("Alarms", &[("{region='us',alarm='alarms'}", 0), ("{region='eu',alarm='DATA_LOST'}", 2)]),
+        ("Age of the last backup", &[("{region='us'}", 40), ("{region='eu'}", 0)]),
+        (
+            "Syncs",
+            &[
+                ("pi_sync_out_of_date{job='pi-sync',instance='behind'}", 3),
+                ("{job='pi-sync',instance='cut-off'}", -1),
+                ("{job='pi-sync',instance='down'}", -2),
+            ],
+        ),
+    ];
+
+    let input = series.map(|(series, value)| json!({"series": series, "values": format!("{value}x1")}));
+    let queries = shown.map(|(title, samples)| {
+        let samples = samples.iter().map(|(labels, value)| json!({"labels": labels, "value": value}));
+        json!({"expr": query_of(title), "eval_time": "1m", "exp_samples": Value::from_iter(samples)})
+    });
+    let test = json!({"tests": [{"interval": "1m", "input_series": input, "promql_expr_test": queries}]});
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, test.to_string()).unwrap();
+    succeed(Command::new("promtool").args(["test", "rules"]).arg(file.path()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
