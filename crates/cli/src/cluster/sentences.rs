@@ -70,12 +70,13 @@ pub(super) fn damaged(printed: &Printed) -> Option<u64> {
 }
 
 /// Reads a dry run of `recover`. Only after an interrupted recovery does it ask for `--accept-loss`
-/// in an error.
+/// in an error. It also fails if the node is a majority by itself, and so needs no other voter.
 pub(super) fn survey(outcome: Result<Printed>) -> Result<Survey> {
     match outcome {
         Err(failure) if failure.to_string().contains("--accept-loss") => {
             Ok(Survey { voters: Vec::new(), is_interrupted: true })
         }
+        Err(failure) if failure.to_string().contains("recovery is not needed") => Ok(Survey::default()),
         outcome => pi_region::description(&outcome?),
     }
 }

@@ -120,6 +120,12 @@ fn without_pod(objects: &Objects) -> impl Iterator<Item = &Value> {
     sets.map(|(_, set)| set).chain(jobs)
 }
 
+/// Whether a pod will not run by itself: it has no machine, or keeps failing. A lost machine's pod
+/// stays terminating.
+pub(super) fn is_stuck(pod: &Value) -> bool {
+    is_terminating(pod) || matches!(trouble(pod), Some((Kind::Stuck, _)))
+}
+
 /// Why a pod is not ready. `None` if it is, or if it has succeeded.
 fn trouble(pod: &Value) -> Option<(Kind, String)> {
     let status = &pod["status"];

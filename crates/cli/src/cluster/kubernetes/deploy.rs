@@ -59,8 +59,9 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
     }
     drop(preview);
 
-    // New nodes come first, because the other regions' gateways dial them.
-    plans.sort_by_key(|plan| !plan.changes_nodes());
+    // A held region comes first, because it is down. New nodes follow, because the other regions'
+    // gateways dial them.
+    plans.sort_by_key(|plan| (plan.release.objects.held_nodes().is_empty(), !plan.changes_nodes()));
     plans.iter().for_each(|plan| plan.print(cx));
     let steps = async {
         generator.generate(&options, cx).await?;

@@ -2,7 +2,8 @@
 //! leader. That is true after a restore or a recovery, and of the old nodes of an abandoned
 //! restore.
 //!
-//! **Invariant:** a pod that cannot be asked never counts as an empty volume.
+//! **Invariant:** a pod that cannot be asked, or that is still starting, never counts as an empty
+//! volume.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -10,10 +11,10 @@ use std::process::Stdio;
 use pi_cluster_file::reports::Survey;
 use serde_json::Value;
 
-use super::GUIDES;
 use super::kubectl::NODE_CONFIG;
 use super::objects::POD;
 use super::release::{Applier, Release};
+use super::{GUIDES, causes};
 use crate::cluster::findings::{Findings, Override};
 use crate::cluster::program::CALL_TIMEOUT;
 use crate::cluster::workload::{is_held, pod_name};
@@ -26,7 +27,10 @@ const ACCEPT_LOSS: &str = "--accept-loss";
 enum Volume {
     Empty,
     /// Data whose voters are mostly gone, or a recovery that was interrupted.
-    Unrecovered,
+    Unrecovered {
+        /// The voters that are still in the cluster file's `nodes`, but could not vote.
+        lost: BTreeSet<u64>,
+    },
     Usable,
 }
 
@@ -49,11 +53,14 @@ impl Release<'_> {
         pods.retain(|id, pod| {
             self.region.nodes.contains_key(id) && is_held(&pod["spec"]) && pod["status"]["phase"] == "Running"
         });
-        let mut unrecovered = BTreeSet::new();
+        let (mut unrecovered, mut all_lost) = (BTreeSet::new(), BTreeSet::new());
         for (id, pod) in pods {
-            match self.ask_for_volume(pod).await {
+            match self.ask_for_volume(id, pod).await {
                 Ok(Volume::Empty) => {}
-                Ok(Volume::Unrecovered) => _ = unrecovered.insert(id),
+                Ok(Volume::Unrecovered { lost }) => {
+                    unrecovered.insert(id);
+                    all_lost.extend(lost);
+                }
                 Ok(Volume::Usable) => return,
                 Err(cause) => {
                     return found
@@ -63,13 +70,7 @@ impl Release<'_> {
         }
 
         if !unrecovered.is_empty() {
-            let (ids, steps) =
-                (Vec::from_iter(&unrecovered), self.steps_after_hold(&unrecovered).join("\n- "));
-            let cause = format!(
-                "the held nodes {ids:?} are not recovered yet, so the region could not elect a leader"
-            );
-            let advice = format!("Take these steps, or end the hold anyway with --force:\n- {steps}");
-            return found.refuse_unless(Override::Force, "hold", Failure::local(cause).advise(advice));
+            return found.refuse_unless(Override::Force, "hold", self.not_recovered(&unrecovered, &all_lost));
         }
 
         let cause = format!(
@@ -90,7 +91,7 @@ impl Release<'_> {
         found.refuse_unless(Override::Force, "hold", refusal);
     }
 
-    async fn ask_for_volume(&self, pod: &Value) -> Result<Volume> {
+    async fn ask_for_volume(&self, held: u64, pod: &Value) -> Result<Volume> {
         if !self.kubectl.describe_node(pod).await?.has_joined {
             return Ok(Volume::Empty);
         }
@@ -104,8 +105,43 @@ impl Release<'_> {
         } else {
             pi_region::description(&recover(&["--json"]).await?)?
         };
-        let is_usable = can_elect(&survey, |id| self.region.nodes.contains_key(id));
-        Ok(if is_usable { Volume::Usable } else { Volume::Unrecovered })
+
+        let mut lost = BTreeSet::new();
+        for (id, other) in self.objects.of_nodes(POD) {
+            let is_needed =
+                self.region.nodes.contains_key(&id) && survey.voters.iter().any(|it| it.contains(&id));
+            if is_needed && id != held && self.is_lost(other).await {
+                lost.insert(id);
+            }
+        }
+        let is_usable = can_elect(&survey, |id| self.region.nodes.contains_key(id) && !lost.contains(id));
+        Ok(if is_usable { Volume::Usable } else { Volume::Unrecovered { lost } })
+    }
+
+    /// Whether a node's pod cannot run, or runs with an empty volume.
+    async fn is_lost(&self, pod: &Value) -> bool {
+        causes::is_stuck(pod) || self.kubectl.describe_node(pod).await.is_ok_and(|node| !node.has_joined)
+    }
+
+    fn not_recovered(&self, held: &BTreeSet<u64>, lost: &BTreeSet<u64>) -> Failure {
+        let mut steps = self.steps_after_hold(held);
+        if !lost.is_empty() {
+            let holds = String::from_iter(held.iter().map(|id| format!(" --hold {id}")));
+            let edit = format!(
+                "The nodes {:?} have empty volumes, or their pods cannot run. If their data still exists, get \
+                 those pods running, and repeat the command instead of a recovery. Otherwise move them to \
+                 `removed`, add new ids, and run {}",
+                Vec::from_iter(lost),
+                self.deploy(&holds)
+            );
+            steps.insert(0, edit);
+        }
+
+        Failure::local(format!(
+            "the held nodes {:?} are not recovered yet, so the region could not elect a leader",
+            Vec::from_iter(held)
+        ))
+        .advise(format!("Take these steps, or end the hold anyway with --force:\n- {}", steps.join("\n- ")))
     }
 
     /// What the operator does once these nodes are held.

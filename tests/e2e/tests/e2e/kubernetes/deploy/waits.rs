@@ -95,10 +95,41 @@ async fn a_hold_ends_only_for_a_recovered_node_or_one_that_cannot_be_asked() {
 
     operator.answer_exec(&with_voters(vec![1])).await;
     assert!(!operator.ok(&dry_run).await.contains("cannot check"));
+    // Rolling upgrade from 0.15.0: its `recover` has no `--json`, and fails for a recovered node.
+    let not_needed = "recover*--json*) echo 'error: unexpected argument' >&2; exit 2;;
+                      recover*) echo 'error: recovery is not needed, and nothing is lost' >&2; exit 1;;";
+    operator.answer_exec(&format!("{} {not_needed}", describes(1, true))).await;
+    assert!(!operator.ok(&dry_run).await.contains("cannot check"));
+
+    // Voters that are still in `nodes` count while they start, but not if their pods cannot run.
+    operator.answer_exec(&with_voters(vec![1, 4, 5])).await;
+    operator.ok(&dry_run).await;
+    for id in [4, 5] {
+        operator.start_pod(id).await;
+        let conditions = json!([{"type": "PodScheduled", "status": "False"}]);
+        operator.set_pod_status(id, json!({"conditions": conditions})).await;
+    }
+    operator.refused(&deploy, &["not recovered yet", "The nodes [4, 5]", "--hold 1`"]).await;
+
     for unanswered in ["*) echo forbidden >&2; exit 1;;", "*) exit 0;;"] {
         operator.answer_exec(unanswered).await;
         assert_has(&operator.ok(&dry_run).await, &["cannot check that the held node 1"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_held_region_is_deployed_before_the_others() {
+    let Some(operator) = Operator::installed().await else { return };
+    let other =
+        format!("[regions.eu-west1]\nnodes = [1]\nkubernetes.namespace = '{}-eu'\n", operator.namespace);
+    operator
+        .edit("' }]\n", &format!("' }}, {{ host = '127.0.0.1.invalid', region = 'eu-west1' }}]\n{other}"));
+    operator.ok("deploy --new").await;
+    operator.run("deploy -r us-central1 --hold 1").await;
+
+    let shown = operator.run("deploy --force").await.printed();
+    let plan_of = |region| shown.find(&format!("The plan for region {region}")).expect(&shown);
+    assert!(plan_of("us-central1") < plan_of("eu-west1"), "{shown}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
