@@ -28,27 +28,42 @@ pub(crate) struct Present {
     pub public: String,
 }
 
-/// Refuses the loss of each name for which the gateway's new certificates are not valid.
+/// Refuses the loss of each name for which the gateway's new certificates are not valid. A renewed
+/// public certificate needs to keep only the cluster file's names.
 pub(crate) fn check_names(file: &ClusterFile<'_>, gateway: &Gateway, present: &Present, found: &Findings) {
     let own = BTreeSet::from_iter(file.cluster.names_of(gateway).into_iter().map(String::from));
-    let public = match file.user_certificate_path(gateway) {
-        // A certificate that lies only on the gateway's machine cannot be compared.
-        Some(_) => Description::first(&file.user_certificate(gateway)).map(|it| it.names),
-        None => Some(own.clone()),
-    };
-
-    let pairs = [("own", &present.own, Some(own)), ("public", &present.public, public)];
-    for (kind, old, new) in pairs {
-        let Some((old, new)) = Description::first(old).zip(new) else { continue };
+    let loss = |kind: &str, old: &Description, new: &BTreeSet<String>| {
         let hosts = old.names.iter().filter(|name| !name.contains("://") && *name != MONITOR_NAME);
-        if let Some(lost) = names::lost(hosts, &new) {
-            let loss = format!(
-                "gateway {} would lose {lost} from its {kind} certificate, so no client could connect there",
-                gateway.host
-            );
-            refuse("names", loss, found);
-        }
+        Some(format!(
+            "gateway {} would lose {} from its {kind} certificate, so no client could connect there",
+            gateway.host,
+            names::lost(hosts, new)?
+        ))
+    };
+    if let Some(loss) = Description::first(&present.own).and_then(|old| loss("own", &old, &own)) {
+        refuse("names", loss, found);
     }
+
+    let Some(old) = Description::first(&present.public) else { return };
+    let new = Description::first(&file.user_certificate(gateway));
+    // A certificate that lies only on the gateway's machine cannot be compared.
+    if new.is_none() && file.user_certificate_path(gateway).is_some() {
+        return;
+    }
+    match loss("public", &old, new.as_ref().map_or(&own, |new| &new.names)) {
+        Some(loss) if new.is_some_and(|new| is_renewal(&old, &new, &own)) => found.warn(loss),
+        Some(loss) => refuse("names", loss, found),
+        None => {}
+    }
+}
+
+/// Whether `new` is no older than `old`, and keeps each of the cluster file's `hosts` that `old`
+/// has. One that keeps no name at all is probably another server's.
+fn is_renewal(old: &Description, new: &Description, hosts: &BTreeSet<String>) -> bool {
+    let has = |certificate: &Description, name: &String| names::lost([name], &certificate.names).is_none();
+    new.validity.not_before >= old.validity.not_before
+        && hosts.iter().all(|host| !has(old, host) || has(new, host))
+        && old.names.iter().chain(&new.names).any(|name| has(old, name) && has(new, name))
 }
 
 pub(crate) fn refuse_dropped_region(name: &str, found: &Findings) {

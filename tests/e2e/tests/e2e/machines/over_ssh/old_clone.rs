@@ -75,6 +75,13 @@ async fn a_new_clone_deploys_no_public_certificate_unchecked() {
     choose("other.crt");
     let refusal = assert_changes_nothing(&machines, "deploy", Exit::Error).await;
     assert_has(&refusal, &[&cluster.host(GATEWAY + 1), "from its public certificate"]);
+
+    // A renewal needs no --force to drop a name that the cluster file lacks.
+    choose("renewed.crt");
+    assert_has(
+        &run(&machines, "deploy", Exit::Success).await,
+        &["would lose unrelated.invalid from its public"],
+    );
 }
 
 #[tokio::test]
