@@ -136,6 +136,9 @@ pub(crate) fn better_message(error: &clap::Error) -> Option<String> {
              by label with -l"
                 .to_owned(),
         ),
+        ErrorKind::MissingRequiredArgument if mentions(error, "--filename") && is_of_cluster(error) => {
+            Some("-f is required: specify the cluster file, as in -f cluster.toml".to_owned())
+        }
         // A kubectl user may have typed `-k DIR`, which `pi` reads as `--secret-key`.
         ErrorKind::MissingRequiredArgument if mentions(error, "--filename") => Some(
             "-f is required: specify a file, a directory, or \"-\" for standard input. For a \
@@ -166,6 +169,11 @@ fn mentions(error: &clap::Error, option: &str) -> bool {
         Some(ContextValue::Strings(args)) => args.iter().any(|arg| arg.starts_with(option)),
         _ => false,
     }
+}
+
+/// Whether the error is about a subcommand of `pi cluster`.
+fn is_of_cluster(error: &clap::Error) -> bool {
+    error.get(ContextKind::Usage).is_some_and(|usage| usage.to_string().contains(" cluster "))
 }
 
 /// Rewrites `create secret NAME` to `create secret docker-registry NAME`. Users mix up the two
@@ -232,6 +240,14 @@ mod tests {
     fn apply_k_suggests_kubectl_kustomize() {
         let message = better_message(&parsed("pi apply -k dir").unwrap_err()).unwrap_or_default();
         assert!(message.contains("kubectl kustomize DIR | pi apply -f -"), "{message}");
+    }
+
+    #[test]
+    fn a_cluster_command_asks_for_the_cluster_file() {
+        for verb in ["deploy", "form", "apply", "restart", "restore BACKUP"] {
+            let message = better_message(&parsed(&format!("pi cluster {verb}")).unwrap_err());
+            assert_eq!(message.unwrap(), "-f is required: specify the cluster file, as in -f cluster.toml");
+        }
     }
 
     #[test]

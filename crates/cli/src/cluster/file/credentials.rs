@@ -46,11 +46,18 @@ pub(super) async fn create_admin(file: &ClusterFile<'_>, tenant: TenantId, cx: &
     let admin = ApiCredentialCreateArgs {
         name: Some(ADMIN.parse().expect("it is a valid name")),
         role: Some(ADMIN.parse::<Roles>().expect("it is a role")),
-        tenant: Some(tenant),
-        output: Some(path),
+        tenant: Some(tenant.clone()),
+        output: Some(path.clone()),
         ..Default::default()
     };
-    create::run(&admin, cx).await
+    create::run(&admin, cx).await?;
+
+    let path = shell_path(&path);
+    cx.note(&format!(
+        "note: the credential of the administrator of tenant {tenant} is in {path}. To use it, give `pi` the \
+         option --config {path}"
+    ));
+    Ok(())
 }
 
 /// The context for [`create::run`], which would refuse the `-n` that `pi cluster` ignores.

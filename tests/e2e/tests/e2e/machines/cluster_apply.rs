@@ -270,7 +270,9 @@ async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
 async fn form_creates_a_tenants_administrator_whose_file_git_ignores() {
     let cluster = Generated::started("nodes = { 1 = '@1' }").await.unwrap();
     let form = ["cluster", "form", "-f", &cluster.file(), "--tenant", "acme"];
-    succeed(cluster.operator().command(&form).unwrap().current_dir(cluster.path("")));
+    let formed = execute(cluster.operator().command(&form).unwrap().current_dir(cluster.path("")));
+    formed.exits(Exit::Success);
+    assert_has(&formed.err, &["tenant acme is in acme.yaml", "--config acme.yaml"]);
 
     Pi::with_config(cluster.path("acme.yaml")).ok(&["secret", "list"]).await;
     let ignored = std::fs::read_to_string(cluster.path(".gitignore")).unwrap();
