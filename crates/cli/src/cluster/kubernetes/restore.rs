@@ -39,7 +39,7 @@ use crate::cluster::findings::Findings;
 use crate::cluster::generator::{self, Generator};
 use crate::cluster::options::RestoreArgs;
 use crate::cluster::preview::Preview;
-use crate::cluster::restore::advice::{Advice, Knowledge};
+use crate::cluster::restore::advice::Advice;
 use crate::cluster::restore::consequences::Consequences;
 use crate::cluster::restore::damage::Damage;
 use crate::cluster::restore::revocations::{OldRegion, Revocations, refuse_unsaved};
@@ -229,8 +229,8 @@ impl Restore<'_> {
                 self.release.hold(&held, &checked.rendered, cx).await
             };
             let amended = revocations.keep_until(Box::pin(hold)).await?;
-            self.restore_data(amended.file, cx).await?;
-            self.finish("", cx).await.map(|()| amended.knowledge)
+            self.restore_data(amended, cx).await?;
+            self.finish("", cx).await
         })
         .await
     }
@@ -249,25 +249,25 @@ impl Restore<'_> {
         self.change(cx, async {
             self.generator.generate(&options, cx).await?;
             self.release.apply_secrets(cx).await?;
-            self.finish(" by an earlier run", cx).await.map(|()| Knowledge::Partial)
+            self.finish(" by an earlier run", cx).await
         })
         .await
     }
 
     /// Runs the `steps` that restore the region, replaces its seed, and prints the tasks.
-    async fn change(&self, cx: &Context, steps: impl Future<Output = Result<Knowledge>>) -> Result {
+    async fn change(&self, cx: &Context, steps: impl Future<Output = Result>) -> Result {
         let Release { file, region, .. } = self.release;
-        let restored = Cell::new(None);
+        let is_restored = Cell::new(false);
         let work = async {
             match steps.await {
-                Ok(knowledge) => restored.set(Some(knowledge)),
+                Ok(()) => is_restored.set(true),
                 Err(failure) => return Err(self.with_outage(failure).await),
             }
             seed::replace(file, region, &self.backup, &file.operator_context(cx)).await
         };
         let clean_up = async || {
             let failure = self.release.stop_hook(interrupt::interrupted()).await;
-            if restored.get().is_some() { failure } else { self.with_outage(failure).await }
+            if is_restored.get() { failure } else { self.with_outage(failure).await }
         };
         let outcome = interrupt::until_interrupted(work, clean_up).await;
 
@@ -275,8 +275,8 @@ impl Restore<'_> {
         // too.
         let mut tasks = Vec::from_iter(self.release.gateway_dns_task());
         tasks.extend(self.generator.tasks());
-        if let Some(knowledge) = restored.get() {
-            tasks.extend(self.tasks(knowledge, cx));
+        if is_restored.get() {
+            tasks.extend(self.tasks(cx));
         }
         if outcome.is_err() {
             tasks.extend(self.damage.get().check(region).err().map(|damage| damage.to_string()));
@@ -368,7 +368,7 @@ impl Restore<'_> {
     }
 
     /// The tasks after a restore that has finished.
-    fn tasks(&self, knowledge: Knowledge, cx: &Context) -> Vec<String> {
+    fn tasks(&self, cx: &Context) -> Vec<String> {
         let Release { file, region, kubectl, objects, .. } = &self.release;
         let (path, name) = (file.quoted_path(), &region.name);
         let mut tasks = Vec::new();
@@ -377,7 +377,7 @@ impl Restore<'_> {
                 "Give the other regions' gateways the new nodes: `pi cluster deploy -f {path}`"
             ));
         }
-        tasks.extend(self.advice.tasks(&BTreeSet::new(), knowledge));
+        tasks.extend(self.advice.tasks(&BTreeSet::new()));
 
         // If a rotation of the seal key is under way, its last step retires the backup's key too.
         if self.backup.needs_retired_key && !self.backup.is_rotating {

@@ -25,9 +25,8 @@ use pi_cluster_file::restore::Backup;
 use pi_cluster_file::revocations::Source;
 use pi_cluster_file::revocations::exchange::{self, Change, Report};
 
-use super::advice::{self, Knowledge};
-use super::listing;
 use super::undo::{self, Saved};
+use super::{advice, listing};
 use crate::cluster::availability::regions_that_are_down;
 use crate::cluster::file::ClusterFile;
 use crate::cluster::findings::{Findings, Override};
@@ -65,13 +64,6 @@ pub(crate) struct Revocations<'a> {
     pub cx: &'a Context,
 }
 
-/// The backup that the first node restores.
-pub(crate) struct Amended {
-    /// The copy, or the backup itself if nothing was revoked.
-    pub file: File,
-    pub knowledge: Knowledge,
-}
-
 /// Refuses to replace a region that has a leader, but cannot be saved for this `cause`.
 pub(crate) fn refuse_unsaved(region: &Region, cause: &dyn Display, found: &Findings) {
     let name = &region.name;
@@ -89,8 +81,9 @@ pub(crate) fn refuse_unsaved(region: &Region, cause: &dyn Display, found: &Findi
 impl Revocations<'_> {
     /// Takes the three steps above, prints each changed credential, and then runs `stop`, which
     /// ends the old region. That can wait many minutes for a commit. So the region is saved again
-    /// whenever its credentials change.
-    pub(crate) async fn keep_until(&self, stop: impl Future<Output = Result>) -> Result<Amended> {
+    /// whenever its credentials change. Returns the backup that the first node restores: the copy,
+    /// or the original if nothing was revoked.
+    pub(crate) async fn keep_until(&self, stop: impl Future<Output = Result>) -> Result<File> {
         let Self { file, region, backup, cx, .. } = *self;
         let list = async || listing::of_region(file, region, backup, cx).await.ok();
         let at_first = if self.old == OldRegion::Serves { list().await } else { None };
@@ -152,7 +145,7 @@ impl Revocations<'_> {
     }
 
     /// Steps 2 and 3. `unsaved` has the region's records if they have changed after `saved`.
-    async fn amend(&self, saved: Option<&Saved>, unsaved: Option<Source>) -> Result<Amended> {
+    async fn amend(&self, saved: Option<&Saved>, unsaved: Option<Source>) -> Result<File> {
         let Self { file, region, args, backup, cx, .. } = *self;
         let is_complete = saved.is_some_and(|it| it.is_confirmed && backup.is_of_group(&it.group));
         let mut listed = Vec::new();
@@ -181,10 +174,10 @@ impl Revocations<'_> {
         }
         self.print(&report.changes);
 
-        let original = || File::open(args.backup()).map_err(unreadable(args.backup().display()));
-        let file = if report.changes.is_empty() { original()? } else { copy };
-        let knows_all = is_complete && report.unreadable.is_empty() && report.just_saved_failure.is_none();
-        Ok(Amended { file, knowledge: if knows_all { Knowledge::Complete } else { Knowledge::Partial } })
+        if report.changes.is_empty() {
+            return File::open(args.backup()).map_err(unreadable(args.backup().display()));
+        }
+        Ok(copy)
     }
 
     /// Runs `pi-region describe amended`.

@@ -155,7 +155,7 @@ async fn the_printed_steps_undo_a_wrong_restore() {
     let printed = run(&machines, CONFIRMED, Exit::Success).await;
     assert_has(&printed, &["still serves", "delete its saved backup", "delete `.set-aside`"]);
     assert!(!printed.contains("cannot check whether the operator"), "{printed}");
-    assert!(!printed.contains("may not have found every revocation"), "{printed}");
+    assert_has(&printed, &["may not have found every revocation"]);
     assert_eq!(secrets(&alice).await, ["first"]);
 
     let saved = printed.lines().find_map(|line| line.strip_prefix("region/us-central1 saved: ")).unwrap();
