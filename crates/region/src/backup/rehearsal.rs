@@ -1,6 +1,7 @@
 //! The part of a rehearsal that runs as the node's user: restores a backup with the code of a real
 //! restore, and decrypts every payload of the written database. `setup/install/rehearse.rs`
-//! provides the scratch directory and the configuration.
+//! provides the scratch directory and the configuration, or for a drill on the operator's computer
+//! `setup/restore.rs`.
 //!
 //! It starts no node, so the region's nodes may be running.
 

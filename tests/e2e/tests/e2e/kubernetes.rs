@@ -3,6 +3,7 @@
 
 mod bucket;
 mod deploy;
+mod drill;
 mod pod_identity;
 mod region_chart;
 mod several_regions;

@@ -13,9 +13,11 @@
 //!
 //! A repeated command starts over unless step 4 has finished, which [`restore::stage`] decides.
 //! Nothing is rehearsed as on machines, because a new pod often has no machine while the old ones
-//! run. Every failure of the steps 2 to 5 says whether the region is down (`outage`).
+//! run. Every failure of the steps 2 to 5 says whether the region is down (`outage`). A
+//! `drill` has none of these steps, and runs on the operator's computer.
 
 mod data;
+mod drill;
 mod obstacles;
 mod outage;
 
@@ -24,7 +26,6 @@ use std::collections::BTreeSet;
 
 use pi_cluster_file::Kubernetes;
 use pi_cluster_file::restore::{self, Answer, Backup, Edit, Evidence, InstalledNode, Stage};
-use pi_types::terminal::shell_path;
 
 use self::data::Reports;
 use super::chart::Overrides;
@@ -46,7 +47,7 @@ use crate::cluster::restore::revocations::{OldRegion, Revocations, refuse_unsave
 use crate::cluster::restore::{generate_options, goes_on, read_backup, seed, undo};
 use crate::cluster::workload::pod_name;
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 
 /// One run of the command.
 struct Restore<'a> {
@@ -66,12 +67,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &RestoreArgs, cx: &Context
     // Loading keeps only the region that `-r` names, and fails if the file lacks it.
     let region = file.cluster.regions.values().next().expect("the file has the chosen region");
     if args.drill {
-        return Err(Failure::usage("--drill is only for machines").advise(format!(
-            "To check that a backup is intact, and that its key opens it: `pi-region backup verify {} \
-             --key-file {}`. With a KMS, leave out --key-file",
-            shell_path(args.backup()),
-            shell_path(&file.keys().region(&region.name).join("seal.keys"))
-        )));
+        return drill::run(file, region, args.backup(), cx).await;
     }
 
     let backup = read_backup(file, region, args.backup()).await?;

@@ -11,35 +11,25 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use pi_cluster_file::Host;
-use pi_cluster_file::restore::{Opened, Rehearsal};
-use pi_types::duration::span;
+use pi_cluster_file::restore::Rehearsal;
 
 use super::super::ssh::{self, Machine, NODE};
 use super::source::{Replaced, Source, with_restore_timeout};
 use crate::cluster::findings::{Finding, Findings, Level};
 use crate::cluster::pi_region;
+use crate::cluster::restore::drill::{self, describe_counts};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl<'a> Source<'a> {
     /// `--drill`: succeeds only if every payload opens.
     pub(super) async fn drill(&self, begun: Instant, cx: &Context) -> Result {
-        let (machine, name) = (self.machines()[0], &self.region.name);
-        cx.line(format!("The backup: {}", self.backup.summary));
-        cx.line(format!("Its data is {} old.", span((cx.now_ms() - self.backup.data_ms).max(0))));
-
-        let cause = match self.rehearse_on(machine, &self.requests().await?).await {
-            Ok(Some(Rehearsal::Restored(opened))) if opened.unreadable == 0 => {
-                let seconds = begun.elapsed().as_secs_f64();
-                cx.line(format!("region/{name} drill passed: {} in {seconds:.1} s", describe_counts(opened)));
-                return Ok(());
-            }
-            Ok(Some(Rehearsal::Restored(opened))) => describe_counts(opened),
-            Ok(Some(Rehearsal::WrongKey(cause) | Rehearsal::KeyUnavailable(cause))) => cause,
-            Ok(None) => ssh::too_old().to_string(),
-            Err(failure) => failure.to_string(),
-        };
-        Err(Failure::local(format!("{}: the drill of region {name} failed: {cause}", machine.host)))
+        let machine = self.machines()[0];
+        let rehearsal =
+            async { self.rehearse_on(machine, &self.requests().await?).await?.ok_or_else(ssh::too_old) };
+        drill::run(&self.backup, begun, rehearsal, cx)
+            .await
+            .map_err(|failure| failure.at(machine.host.as_str()))
     }
 
     /// Rehearses on every node's machine, because each must hold and decrypt the data in the end.
@@ -121,10 +111,4 @@ fn failed(host: &Host, cause: &Failure, old: &Replaced) -> Finding {
     let failure =
         Failure::local(format!("{host}: the rehearsal failed, so the restore may fail too: {cause}"));
     Finding { level: Level::Refuse, failure, blocks_repair: !old.is_serving }
-}
-
-fn describe_counts(Opened { secrets, earlier, unreadable }: Opened) -> String {
-    let rest =
-        if unreadable == 0 { String::new() } else { format!(", but {unreadable} payload(s) are damaged") };
-    format!("opened {secrets} secret(s) and {earlier} earlier payload(s){rest}")
 }

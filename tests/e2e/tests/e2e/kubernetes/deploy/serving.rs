@@ -79,8 +79,6 @@ async fn a_restore_needs_new_ids_the_right_installation_and_a_confirmation() {
     in_sandbox(async |sandbox| {
         let (_region, operator) = serving_region(sandbox).await;
         operator.ok("pi --config config cluster backup --output us.pibackup").await;
-        let drill = operator.refused("restore us.pibackup --drill", &["only for machines"]).await;
-        operator.follow(&drill, "pi-region backup verify").await;
 
         let lines = "  nodes = [4, 5, 6]\n  removed = [1, 2, 3]";
         operator.refused("restore us.pibackup --yes", &[lines]).await;
