@@ -520,42 +520,6 @@ tests:
             exp_annotations:
               summary: "the last successful backup of node us/2 is 1h 0m 0s old"
               action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md"
-  - name: the chart's backups never succeeded (a), stopped (b), work (c), are not scheduled (d)
-    interval: 1m
-    input_series:
-      # The test begins at the time 0, so -46200 is 12 hours and 50 minutes earlier.
-      - { series: 'kube_cronjob_created{cluster="a",namespace="pi",cronjob="pi-backup"}', values: "-46200x30" }
-      - { series: 'kube_cronjob_created{cluster="b",namespace="pi",cronjob="pi-backup"}', values: "-900000x30" }
-      - { series: 'kube_cronjob_status_last_successful_time{cluster="b",namespace="pi",cronjob="pi-backup"}', values: "-46200x30" }
-      - { series: 'kube_cronjob_created{cluster="c",namespace="pi",cronjob="pi-backup"}', values: "-900000x30" }
-      - { series: 'kube_cronjob_status_last_successful_time{cluster="c",namespace="pi",cronjob="pi-backup"}', values: "-21600x30" }
-      - { series: 'kube_cronjob_created{cluster="d",namespace="pi",cronjob="other"}', values: "-900000x30" }
-    alert_rule_test:
-      - eval_time: 10m
-        alertname: PiBackupJobOld
-      - eval_time: 20m
-        alertname: PiBackupJobOld
-        exp_alerts:
-          - exp_labels: { cluster: "a", namespace: "pi", cronjob: "pi-backup", severity: "ticket" }
-            exp_annotations:
-              summary: "the CronJob pi-backup in the namespace pi has stored no backup for 13h 10m 0s"
-              action: "run `kubectl get cronjobs,jobs,pods -n pi -l app=pi-backup`; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
-          - exp_labels: { cluster: "b", namespace: "pi", cronjob: "pi-backup", severity: "ticket" }
-            exp_annotations:
-              summary: "the CronJob pi-backup in the namespace pi has stored no backup for 13h 10m 0s"
-              action: "run `kubectl get cronjobs,jobs,pods -n pi -l app=pi-backup`; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
-  - name: kube-state-metrics runs in another namespace, and is scraped without honor_labels
-    interval: 1m
-    input_series:
-      - { series: 'kube_cronjob_created{namespace="monitoring",exported_namespace="pi",cronjob="pi-backup"}', values: "-46200x30" }
-    alert_rule_test:
-      - eval_time: 20m
-        alertname: PiBackupJobOld
-        exp_alerts:
-          - exp_labels: { namespace: "monitoring", exported_namespace: "pi", cronjob: "pi-backup", severity: "ticket" }
-            exp_annotations:
-              summary: "the CronJob pi-backup in the namespace pi has stored no backup for 13h 10m 0s"
-              action: "run `kubectl get cronjobs,jobs,pods -n pi -l app=pi-backup`; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
   - name: audit forwarding is stuck (1), or only busy (2)
     interval: 1m
     input_series:

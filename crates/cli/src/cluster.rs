@@ -69,7 +69,7 @@ type DryRunFlag = bool;
 /// `pi cluster …`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show a region's nodes, fault tolerance and alarms
+    /// Show a region's nodes, fault tolerance, last backup and alarms
     ///
     /// Works even if most nodes are down. Exits with 4 if an alarm reports a failure, or with 6 if
     /// there are only warnings. For details, see /usr/share/doc/pi-secrets/reference/alarms.md.
@@ -112,8 +112,8 @@ pub(crate) enum ClusterCommand {
     /// ids, and the command prints the lines to write into the file. If it is interrupted, run it
     /// again.
     ///
-    /// On machines, it first rehearses the restore. To only practise there, use --drill with the
-    /// unchanged file. With `kubernetes.gitops`, it asks for two commits, and waits for each.
+    /// On machines, it first rehearses the restore. With `kubernetes.gitops`, it asks for two
+    /// commits, and waits for each. To only practise, use --drill with the unchanged file.
     ///
     /// It reaches the servers as `pi cluster deploy` does.
     Restore(RestoreArgs),

@@ -353,6 +353,9 @@ calls! {
     /// Operators: turns the keeping of earlier payloads on or off.
     Mutation set_history = "set history", AdminClient.set_history(
         admin::SetHistoryRequest) -> admin::SetHistoryResponse;
+    /// Operators: tells a region that one of its backups is stored.
+    Mutation report_backup = "report backup", AdminClient.report_backup(
+        admin::ReportBackupRequest) -> admin::ReportBackupResponse;
     /// Operators: reads one node's status.
     Read status = "get status", AdminClient.status(admin::StatusRequest) -> admin::StatusResponse;
     /// Operators: stores an API credential.

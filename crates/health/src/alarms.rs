@@ -35,6 +35,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     all.extend(certificates::check_gateways(seen));
     all.extend(crate::issuers::alarms(seen));
     all.extend(crate::loaded::alarms(seen));
+    all.extend(crate::backups::check_reports(seen, region));
 
     let voters = all_voters(health);
     for node in &seen.nodes {

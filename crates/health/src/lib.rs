@@ -16,6 +16,7 @@
 
 mod advice;
 pub mod alarms;
+mod backups;
 mod certificates;
 pub mod disk;
 pub mod health;

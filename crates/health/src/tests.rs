@@ -1,5 +1,6 @@
 //! Table tests of alarms, membership steps and the choice of the next leader.
 
+mod backups;
 mod issuers;
 mod loaded;
 mod rules;

@@ -73,7 +73,7 @@ names! {
     ClocksDiffer = "CLOCKS_DIFFER",
     /// Recent writes failed because of a fault in the region, not in the requests.
     ChangesRefused = "CHANGES_REFUSED",
-    /// A node's scheduled backup fails.
+    /// A node's scheduled backup fails, or the region's expected backups are not reported.
     BackupFails = "BACKUP_FAILS",
     /// A node's certificate files cannot be used, so it would not start again.
     CertificateUnreadable = "CERTIFICATE_UNREADABLE",

@@ -1,7 +1,7 @@
 //! Restarts a region from a backup (`restore`) or from a surviving node (`recover`), and checks a
 //! backup's `contents`, `key` and `payloads`. A `rehearsal` restores into a scratch directory, and
-//! `amend` makes later revocations in a copy of a backup. `pi-node` takes the backups, and defines
-//! their format.
+//! `amend` makes later revocations in a copy of a backup. `report` tells a region of a stored
+//! backup. `pi-node` takes the backups, and defines their format.
 
 pub(crate) mod amend;
 pub(crate) mod contents;
@@ -9,6 +9,7 @@ pub(crate) mod key;
 mod payloads;
 pub(crate) mod recover;
 pub(crate) mod rehearsal;
+pub(crate) mod report;
 pub(crate) mod restore;
 
 use std::net::{TcpStream, ToSocketAddrs as _};

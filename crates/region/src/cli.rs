@@ -101,6 +101,12 @@ pub fn main() -> ExitCode {
     if is_out_of_date { EXIT_OUT_OF_DATE.into() } else { code }
 }
 
+fn load_config(source: &Source) -> Result<Config, config::Error> {
+    let mut config = source.load(ENV_PREFIX)?;
+    crate::backup::report::expect_from_chart(&mut config)?;
+    Ok(config)
+}
+
 fn run(command: Command) -> anyhow::Result<()> {
     let source = match &command {
         Command::Init(source) | Command::Serve(source) => source,
@@ -116,7 +122,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Describe(command) => return print_output(|| command.run()),
         Command::Seal(command) => return print_output(|| command.run()),
     };
-    let loaded: Config = source.load(ENV_PREFIX)?;
+    let loaded = load_config(source)?;
     if source.dump_config {
         console::print(config::dump(&loaded));
         return Ok(());
@@ -135,7 +141,7 @@ fn run(command: Command) -> anyhow::Result<()> {
     server::run(config.plain.worker_threads, async move |shutdown| {
         let (issuers, current) = (config.issuers.clone(), config.issuers.subscribe());
         let load = move || {
-            let new: Config = source.load(ENV_PREFIX)?;
+            let new = load_config(&source)?;
             check_changed_files(&new.issuers, &current.borrow())?;
             Ok(new)
         };

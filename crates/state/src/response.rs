@@ -223,6 +223,9 @@ pub enum Outcome {
     /// History is on or off, as requested.
     #[n(35)]
     HistorySet,
+    /// The backup is recorded, or a later one already was.
+    #[n(36)]
+    BackupReported,
 }
 
 /// How a rollback returned a secret to a payload.

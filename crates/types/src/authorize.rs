@@ -190,6 +190,8 @@ actions! {
     ChangeMembership "change_membership" => "change the region's members",
     /// Takes a backup, in which payloads stay encrypted.
     Backup "backup" => "back up the region",
+    /// Tells the region that one of its backups is stored.
+    ReportBackup "report_backup" => "report a backup",
 }
 
 /// The kind of resource that an action applies to.
@@ -241,7 +243,7 @@ impl Action {
                 (On::Region, &[User(MetadataReader), User(Writer), User(Accessor), Kubelet, Operator])
             }
             SetQuota => (On::Tenant, &[Operator]),
-            SetHistory | ListRegistryUsers => (On::Region, &[Operator]),
+            SetHistory | ListRegistryUsers | ReportBackup => (On::Region, &[Operator]),
             // The state machine also keeps a tenant's changes within the caller's own rights.
             CreateCredential | ChangeCredential | DeleteCredential => {
                 (On::TenantOrRegion, &[User(Manager), Operator])

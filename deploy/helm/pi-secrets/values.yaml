@@ -131,7 +131,8 @@ backup:
   # Required, unless the cluster file gives the nodes a `backup.dir`. It has no default, because a
   # region without backups is lost with its namespace.
   # enabled: true
-  # If you change it, also change `prometheusRules.backupJobMaxAgeHours`.
+  # The nodes raise BACKUP_FAILS after two of its intervals without a stored backup. So a change of
+  # the interval, or of `enabled`, restarts them one at a time.
   schedule: "0 */6 * * *"
   # A run that takes longer, with its retries, is stopped and fails.
   timeoutSeconds: 3600
@@ -173,8 +174,6 @@ prometheusRules:
   enabled: false
   # Those that the ruleSelector of your Prometheus requires.
   labels: {}
-  # The limit of the alert PiBackupJobOld: twice the interval of `backup.schedule`, plus an hour.
-  backupJobMaxAgeHours: 13
 
 networkPolicy:
   enabled: true

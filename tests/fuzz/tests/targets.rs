@@ -90,6 +90,7 @@ const FUZZED: &[(&str, &[&str])] = &[
 const NOT_FUZZED: &[&str] = &[
     "Admin/Backup",
     "Admin/GetHistory",
+    "Admin/ReportBackup",
     "Admin/SetHistory",
     "Admin/SetQuota",
     "Admin/Status",

@@ -1,10 +1,11 @@
-//! `pi cluster status`: prints the nodes and alarms of each region.
+//! `pi cluster status`: prints the nodes, the last backup and the alarms of each region.
 
 use std::collections::BTreeSet;
 
 use pi_client::admin::{InspectRegionResponse, NodeReport, StatusResponse};
 use pi_client::{Error, causes, reason};
 use pi_types::RegionName;
+use pi_types::duration::span;
 use serde_json::{Value, json};
 
 use crate::args::Format;
@@ -90,6 +91,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, cx: &Context) -> Stri
         .column("ADDRESS", |node| node.member.clone().unwrap_or_default().raft_address);
     let mut text = format!("Region {name}: leader {leader}, term {}; {survives}\n", region.term);
     text += &table.render();
+    text += &format!("Last scheduled backup: {}\n", describe_backup(region, now_ms));
     for alarm in &region.alarms {
         let kind = if alarm.warning { " (warning)" } else { "" };
         text += &format!(
@@ -100,6 +102,26 @@ fn text(name: &RegionName, region: &InspectRegionResponse, cx: &Context) -> Stri
         );
     }
     text
+}
+
+/// The time of the data in the latest backup that a node has taken, or that the Helm chart's
+/// CronJob has reported.
+fn last_backup_ms(region: &InspectRegionResponse) -> Option<i64> {
+    let statuses = region.nodes.iter().flat_map(|node| &node.status);
+    let times = statuses.flat_map(|it| [it.last_backup_ms, it.reported_backups.unwrap_or_default().last_ms]);
+    times.max().filter(|time_ms| *time_ms > 0)
+}
+
+fn describe_backup(region: &InspectRegionResponse, now_ms: i64) -> String {
+    let mut statuses = region.nodes.iter().flat_map(|node| &node.status);
+    match last_backup_ms(region) {
+        Some(time_ms) => format!("{} ago", span((now_ms - time_ms).max(0))),
+        None if statuses.any(|status| status.reported_backups.is_some()) => "none is stored yet".to_owned(),
+        None => {
+            "unknown. The Helm chart's CronJob can report one only after the region's upgrade is finalized"
+                .to_owned()
+        }
+    }
 }
 
 /// A note on the next step of an unfinished upgrade. It is no alarm: the region is healthy.
@@ -153,6 +175,7 @@ fn value((name, region): &(RegionName, InspectRegionResponse)) -> Value {
         "failureTolerance": region.failure_tolerance,
         "votersMissing": region.voters_missing,
         "answeredBy": region.answered_by,
+        "lastBackup": last_backup_ms(region).map(timestamp),
         "nodes": Value::from_iter(region.nodes.iter().map(|node| node_value(region, node.clone()))),
         "alarms": Value::from_iter(region.alarms.iter().map(|alarm| json!({
             "name": alarm.name, "node": alarm.node_id, "text": alarm.text, "remedy": alarm.remedy, "warning": alarm.warning,

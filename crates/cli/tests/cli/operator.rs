@@ -60,6 +60,10 @@ impl Admin for Fake {
         Ok(Response::new(tokio_stream::once(Ok(piece))))
     }
 
+    async fn report_backup(&self, _: Request<ReportBackupRequest>) -> Reply<ReportBackupResponse> {
+        Err(Status::unimplemented("tested against real nodes"))
+    }
+
     async fn bootstrap(&self, _: Request<BootstrapRequest>) -> Reply<BootstrapResponse> {
         Err(Status::unimplemented("tested against real nodes"))
     }

@@ -20,6 +20,7 @@ mod tests {
 
     /// The changes that are safe to retry at a new leader, and the streams that can resume there.
     const FOLLOW_THE_LEADER: &[&str] = &[
+        "Admin/ReportBackup",
         "Admin/SetHistory",
         "Admin/SetQuota",
         "Credentials/CreateCredential",

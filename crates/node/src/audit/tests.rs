@@ -99,7 +99,8 @@ async fn accesses_and_changes_are_audited_but_metadata_reads_are_not() {
             "delete_credential",
             "rotate_key",
             "change_membership",
-            "backup"
+            "backup",
+            "report_backup"
         ]
     );
     let access = &records[1];

@@ -354,7 +354,8 @@ fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
         | Action::GetCaller
         | Action::RotateKey
         | Action::ChangeMembership
-        | Action::Backup => Resource::Region,
+        | Action::Backup
+        | Action::ReportBackup => Resource::Region,
     }
 }
 

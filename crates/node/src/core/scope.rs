@@ -118,6 +118,7 @@ namespaced!(|_| Ok(None), |_| None =>
     nodes::RegisterRequest, nodes::HeartbeatRequest, nodes::WatchRequest, nodes::ReportPodRequest,
     nodes::ListRequest, nodes::DeleteRequest,
     admin::BootstrapRequest, admin::SetQuotaRequest, admin::StatusRequest, admin::BackupRequest,
+    admin::ReportBackupRequest,
     admin::CreateCredentialRequest, admin::ListCredentialsRequest, admin::SetCredentialDisabledRequest,
     admin::SetCredentialRolesRequest, admin::DeleteCredentialRequest, admin::GetCallerRequest,
     admin::RotateKeyRequest, admin::GetRotationRequest, admin::GetHistoryRequest, admin::SetHistoryRequest,

@@ -4,8 +4,8 @@
 use pi_proto::admin::v1::admin_server::Admin;
 use pi_proto::admin::v1::{
     BackupRequest, BackupResponse, BootstrapRequest, BootstrapResponse, GetHistoryRequest,
-    GetHistoryResponse, SetHistoryRequest, SetHistoryResponse, SetQuotaRequest, SetQuotaResponse,
-    StatusRequest, StatusResponse,
+    GetHistoryResponse, ReportBackupRequest, ReportBackupResponse, SetHistoryRequest, SetHistoryResponse,
+    SetQuotaRequest, SetQuotaResponse, StatusRequest, StatusResponse,
 };
 use pi_state::query::Usage;
 use pi_state::{CommandKind, Outcome, query};
@@ -40,6 +40,10 @@ impl Admin for Operations {
 
     async fn backup(&self, request: Request<BackupRequest>) -> Reply<Self::BackupStream> {
         serve!(self, request, Action::Backup, stream_backup)
+    }
+
+    async fn report_backup(&self, request: Request<ReportBackupRequest>) -> Reply<ReportBackupResponse> {
+        serve!(self, request, Action::ReportBackup, record_backup)
     }
 
     async fn get_history(&self, request: Request<GetHistoryRequest>) -> Reply<GetHistoryResponse> {

@@ -1,4 +1,5 @@
 //! Takes backups on request (`stream`) or periodically (`schedule`). `pi-region` restores them.
+//! `reports` tracks the backups that another program has stored.
 //!
 //! A backup is a consistent copy of the state, without the Raft vote, the log or the node's
 //! identity. Payloads and the seeds of their keys stay encrypted, so a backup reveals no payload
@@ -7,6 +8,7 @@
 mod confirm;
 mod directory;
 pub mod file;
+mod reports;
 pub(crate) mod schedule;
 mod stream;
 
@@ -34,13 +36,16 @@ pub(crate) struct Backups {
     started_ms: i64,
     last_ms: AtomicI64,
     failure: Mutex<String>,
+    /// The last time at which this process found that the region cannot take a report.
+    unreportable_ms: AtomicI64,
 }
 
 impl Backups {
     pub(crate) fn new(core: Arc<Core>, config: schedule::Config, shutdown: Shutdown) -> Self {
         let permits = Arc::new(Semaphore::new(1));
         let (started_ms, last_ms) = (now_ms(), AtomicI64::new(0));
-        Self { core, config, shutdown, permits, started_ms, last_ms, failure: Mutex::default() }
+        let (failure, unreportable_ms) = (Mutex::default(), AtomicI64::new(started_ms));
+        Self { core, config, shutdown, permits, started_ms, last_ms, failure, unreportable_ms }
     }
 
     /// Seconds between two scheduled backups; 0 without a schedule.

@@ -57,6 +57,7 @@ impl Operations {
             out_of_reach: reach.missing.keys().copied().collect(),
             certificate_failure: condition.certificate_failure.unwrap_or_default(),
             backup_failure: self.backups.trouble(),
+            reported_backups: self.backups.reported()?,
             changes_refused: self.core.refused().cause().unwrap_or_default(),
             outdated_seeds: self.gateways.outdated_contacts(),
             speed: Some(condition.speed),

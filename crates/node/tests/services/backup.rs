@@ -26,7 +26,8 @@ fn files(dir: &Path) -> Vec<std::path::PathBuf> {
 
 /// Lets a node take a backup into `dir` every second.
 fn schedule(config: &mut Config, dir: &Path, keep: u64) {
-    config.backup = pi_node::config::Backup { dir: Some(dir.to_owned()), every_s: 1, keep };
+    config.backup =
+        pi_node::config::Backup { dir: Some(dir.to_owned()), every_s: 1, keep, ..Default::default() };
 }
 
 /// The backups in `dir` that `is_wanted`, oldest first.
@@ -86,7 +87,8 @@ async fn only_an_operator_can_stream_a_backup() {
 async fn scheduled_backups_are_taken_pruned_and_reported() {
     let node = Harness::start().await;
     let dir = node.dir.path().join("backups");
-    let config = pi_node::config::Backup { dir: Some(dir.clone()), every_s: 1, keep: 2 };
+    let config =
+        pi_node::config::Backup { dir: Some(dir.clone()), every_s: 1, keep: 2, ..Default::default() };
     let node = node.restart_after(|it, _| it.backup = config).await;
     let first =
         retry("take a backup", || async { files(&dir).first().cloned().ok_or("no backup yet") }).await;

@@ -141,6 +141,7 @@ fn security_kind() -> impl Strategy<Value = CommandKind> {
         seed_id().prop_map(|seed_id| CommandKind::RetireSeed { seed_id }),
         (any::<(u64, u64)>(), any::<[u8; 32]>())
             .prop_map(|((node_id, sequence), hash)| { CommandKind::AuditHead { node_id, sequence, hash } }),
+        any::<i64>().prop_map(|data_ms| CommandKind::ReportBackup { data_ms }),
         any::<u64>().prop_map(|above| CommandKind::ReserveNode { above }),
         any::<u32>().prop_map(|format| CommandKind::RaiseFormat { format }),
     ]

@@ -15,7 +15,7 @@ use pi_types::backup_name::EXTENSION;
 use crate::backup::contents::{Contents, Input};
 use crate::backup::recover::{Mode, Survivor};
 use crate::backup::restore::{Members, Options};
-use crate::backup::{advise_in_pod, check_owner, key, recover, rehearsal, restore};
+use crate::backup::{advise_in_pod, check_owner, key, recover, rehearsal, report, restore};
 
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]
@@ -60,6 +60,7 @@ impl Command {
             );
         }
         check_up_to_date(&verified)?;
+        report::send_in_cron_job(&verified);
         Ok(String::new())
     }
 }

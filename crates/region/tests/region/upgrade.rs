@@ -5,8 +5,9 @@ use std::sync::Arc;
 use pi_auth::jwt::Signer;
 use pi_client::admin::create_credential_request::Grant;
 use pi_client::admin::{
-    CreateCredentialRequest, FinalizeUpgradeRequest, GetCallerRequest, OperatorGrant, RestrictedGrant,
-    Restrictions, Role, SetCredentialDisabledRequest, SetHistoryRequest, TenantGrant,
+    CreateCredentialRequest, FinalizeUpgradeRequest, GetCallerRequest, OperatorGrant, ReportBackupRequest,
+    RestrictedGrant, Restrictions, Role, SetCredentialDisabledRequest, SetHistoryRequest, StatusRequest,
+    TenantGrant,
 };
 use pi_client::secrets::{
     AccessImageRequest, AccessRequest, GetRequest, RollbackRequest, Secret, UpdateRequest,
@@ -168,6 +169,32 @@ async fn an_upgraded_region_keeps_history_only_after_its_operator_turns_it_on() 
     roll_back().await.unwrap();
     let access = AccessRequest { name: "old".into(), ..Default::default() };
     assert_eq!(node.acme.access(access, CallOptions::default()).await.unwrap().payload, payload("three"));
+    node.stop();
+}
+
+#[tokio::test]
+async fn an_upgraded_region_waits_for_reports_of_backups_only_from_its_finalization() {
+    let machine = Machine::new();
+    let (node, _) = upgraded_from(&machine, "10").await;
+    let status = async || {
+        node.operator.status(StatusRequest { region: REGION.into() }, CallOptions::default()).await.unwrap()
+    };
+    let report = async |data_ms| {
+        let request =
+            ReportBackupRequest { region: REGION.into(), group_id: status().await.group_id, data_ms };
+        node.operator.report_backup(request, CallOptions::default()).await
+    };
+
+    let before = status().await;
+    assert_eq!(before.reported_backups, None);
+    assert_refused(report(7).await, "UPGRADE_NOT_FINAL");
+
+    finalize(&node).await;
+    assert_eq!(report(0).await.unwrap_err().code(), Code::InvalidArgument);
+    report(7).await.unwrap();
+    let reported = status().await.reported_backups.unwrap();
+    assert_eq!(reported.last_ms, 7);
+    assert!(reported.waiting_since_ms >= before.clock_ms, "{reported:?} began before {}", before.clock_ms);
     node.stop();
 }
 

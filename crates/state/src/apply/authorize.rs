@@ -131,6 +131,7 @@ fn namespace(kind: &CommandKind) -> Option<&Namespace> {
         RollbackSecret(rollback) => Some(&rollback.namespace),
         SetQuota { .. }
         | SetHistory { .. }
+        | ReportBackup { .. }
         | PutCredential(_)
         | ApplyCredential { .. }
         | SetCredentialDisabled { .. }
@@ -159,6 +160,7 @@ fn permission(command: &Command) -> Option<(Action, Resource<'_>)> {
         DeleteSecret { namespace, name, .. } => (Action::DeleteSecret, secret(namespace, name)?),
         RollbackSecret(it) => (Action::RollbackSecret, secret(&it.namespace, &it.name)?),
         SetHistory { .. } => (Action::SetHistory, region),
+        ReportBackup { .. } => (Action::ReportBackup, region),
         SetQuota { .. } => (Action::SetQuota, Resource::Tenant(tenant?)),
         PutCredential(_) | ApplyCredential { .. } => (Action::CreateCredential, credentials),
         SetCredentialDisabled { .. } | SetCredentialRoles { .. } => (Action::ChangeCredential, credentials),

@@ -37,7 +37,8 @@ impl Txn<'_> {
     /// This follows a restore or a recovery. The old group may have made changes that this state
     /// lacks, and clients may still hold their *revisions* (`revision_base` plus the log index). So
     /// the base jumps ahead, and no revision names two different changes. The heads (last hashes)
-    /// of the audit logs are deleted, because new nodes start new logs.
+    /// of the audit logs are deleted, because new nodes start new logs. The report of a backup is
+    /// forgotten, because it does not show that the new group's backups work.
     pub fn start_new_group(
         &mut self,
         index: u64,
@@ -48,6 +49,7 @@ impl Txn<'_> {
         self.entry_revision =
             self.entry_revision.checked_add(REVISIONS_BETWEEN_GROUPS).ok_or_else(overflow)?;
         self.header.revision_base += REVISIONS_BETWEEN_GROUPS;
+        self.header.reported_backup_ms = 0;
         for (key, _) in self.overlay.scan(&AUDIT_HEADS.all(), AUDIT_HEADS_MAX)? {
             self.overlay.write(key, None)?;
         }

@@ -51,6 +51,10 @@ pub struct Header {
     /// or deleted before it stay unusable, even if history is on again.
     #[cbor(n(8), with = "codec::optional", has_nil)]
     pub history_cleared: u64,
+    /// The time of the data in the last backup that was reported to this Raft group, in
+    /// milliseconds since the Unix epoch; 0 if none was. Never set below log format 11.
+    #[cbor(n(9), with = "codec::optional", has_nil)]
+    pub reported_backup_ms: i64,
 }
 
 impl Default for Header {
@@ -66,6 +70,7 @@ impl Default for Header {
             forgotten: Forgotten::default(),
             keeps_history: false,
             history_cleared: 0,
+            reported_backup_ms: 0,
         }
     }
 }

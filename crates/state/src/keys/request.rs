@@ -122,6 +122,6 @@ pub(crate) fn target(command: &Command) -> Option<RequestTarget<'_>> {
         RaiseFormat { .. } => (Method::RaiseFormat, "", ""),
         SetPodStatus { .. } | PlacePod { .. } | RegisterMachine { .. } => return None,
         PutSeed { .. } | RetireSeed { .. } | Reseal { .. } | AuditHead { .. } => return None,
-        DropVersion { .. } => return None,
+        DropVersion { .. } | ReportBackup { .. } => return None,
     })
 }

@@ -100,13 +100,13 @@ proptest! {
         (revision, revision_base, log_time_ms, log_format) in any::<(u64, u64, i64, u32)>(),
         (digest, requests_from) in any::<([u8; 16], [u8; 16])>(),
         times in vec(any::<u32>(), 0..9),
-        (keeps_history, history_cleared) in any::<(bool, u64)>(),
+        (keeps_history, history_cleared, reported_backup_ms) in any::<(bool, u64, i64)>(),
     ) {
         let mut forgotten = Forgotten::default();
         times.into_iter().for_each(|time| forgotten.add(time.into()));
         let header = Header {
             revision, revision_base, log_time_ms, digest, log_format, requests_from, forgotten, keeps_history,
-            history_cleared,
+            history_cleared, reported_backup_ms,
         };
         assert_round_trip(header);
     }

@@ -33,6 +33,7 @@ fn a_command_needs_the_first_format_that_can_express_it() {
         (revoke(false), 2, Allowed),
         (revoke(true), 8, Allowed),
         (region::revoke(1, 2, 3, false), 11, Allowed),
+        (CommandKind::ReportBackup { data_ms: 1 }, 11, Allowed),
         (report(None), 3, Refused),
         (report(Some(uid(1))), 4, Refused),
         (CommandKind::RaiseFormat { format: 2 }, 5, Allowed),

@@ -142,6 +142,7 @@ fn show_outcome(outcome: &Outcome) -> String {
         }
         Outcome::VersionDropped => "version dropped".to_owned(),
         Outcome::HistorySet => "history set".to_owned(),
+        Outcome::BackupReported => "backup reported".to_owned(),
     }
 }
 

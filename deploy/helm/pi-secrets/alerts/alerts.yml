@@ -285,18 +285,6 @@ groups:
         annotations:
           summary: "the last successful backup of node {{ $labels.region }}/{{ $labels.node }} is {{ $value | humanizeDuration }} old"
           action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md"
-      - alert: PiBackupJobOld
-        # The CronJob of the chart pi-secrets has missed two runs, 6 hours apart. The metrics are
-        # those of kube-state-metrics. Before the first success, only the second one exists.
-        # If the scrape lacks `honor_labels`, the label `namespace` is that of kube-state-metrics.
-        expr: >-
-          time() - (kube_cronjob_status_last_successful_time{cronjob="pi-backup"}
-          or kube_cronjob_created{cronjob="pi-backup"}) > 13 * 3600
-        for: 5m
-        labels: { severity: ticket }
-        annotations:
-          summary: "the CronJob pi-backup in the namespace {{ or $labels.exported_namespace $labels.namespace }} has stored no backup for {{ $value | humanizeDuration }}"
-          action: "run `kubectl get cronjobs,jobs,pods -n {{ or $labels.exported_namespace $labels.namespace }} -l app=pi-backup`; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
   - name: pi-secrets
     rules:
       - alert: PiSecretsExpire

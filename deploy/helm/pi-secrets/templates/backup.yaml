@@ -1,7 +1,7 @@
 {{- /*
-Each run takes a backup. It then checks the file while the operator's container uploads it. So a
-backup that no majority has confirmed is stored, because it may be the last one. But its check
-fails, and the Job tries again.
+Each run takes a backup, lets the operator's container upload it, checks the file, and then reports
+it to the region. So a backup that no majority has confirmed is stored, because it may be the last
+one. But its check fails, it is not reported, and the Job tries again.
 
 Stored data: with `--reuse-values`, a release that began with the chart of 0.11.1 lacks `backup` or
 any key below it. So this file repeats the defaults of values.yaml.
@@ -28,7 +28,7 @@ metadata:
   labels:
     {{- toYaml $labels | nindent 4 }}
 spec:
-  schedule: {{ $backup.schedule | default "0 */6 * * *" | quote }}
+  schedule: {{ include "pi.backupSchedule" . | quote }}
   {{- if .Values.hold }}
   suspend: true
   {{- end }}
@@ -65,7 +65,6 @@ spec:
               volumeMounts:
                 - {name: pi-credential, mountPath: /etc/pi, readOnly: true}
                 - {name: pi-backup, mountPath: /backup}
-          containers:
             - name: upload
               {{- if $upload.command }}
               command: {{ toJson $upload.command }}
@@ -94,10 +93,14 @@ spec:
                 {{- with $upload.volumeMounts }}
                 {{- toYaml . | nindent 16 }}
                 {{- end }}
+          containers:
             - name: verify
               command: [pi-region, backup, verify, /backup]
+              # With this variable, the command reports a good backup. A refusal does not fail it.
+              env: [{name: CHART_REPORTS_WITH, value: /etc/pi/config}]
               {{- include "pi.container" (list . (dict "resources" $resources)) | nindent 14 }}
               volumeMounts:
+                - {name: pi-credential, mountPath: /etc/pi, readOnly: true}
                 - {name: pi-backup, mountPath: /backup, readOnly: true}
           volumes:
             - name: pi-credential

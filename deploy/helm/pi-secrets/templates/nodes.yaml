@@ -111,7 +111,12 @@ spec:
         {{- else }}
         - name: node
           command: [pi-region, serve, --config, /etc/pi-region/pi-region.toml]
-          {{- include "pi.container" (list $ $node) | nindent 10 }}
+          {{- $env := $node.env | default list }}
+          {{- if ($.Values.backup).enabled }}
+          {{- /* The default of `backup.expected_every_s`, which an older image would refuse as a setting. */}}
+          {{- $env = append $env (dict "name" "CHART_BACKUP_EVERY_S" "value" (include "pi.backupEvery" $)) }}
+          {{- end }}
+          {{- include "pi.container" (list $ (set (deepCopy $node) "env" $env)) | nindent 10 }}
           ports:
             - {name: client, containerPort: 7101}
             - {name: raft, containerPort: 7102}

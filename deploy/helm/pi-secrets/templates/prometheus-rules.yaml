@@ -2,12 +2,11 @@
 Pi's alerts for the Prometheus Operator. A chart can read only its own files, so the rules are in
 `alerts`, and deploy/prometheus links to them.
 
-Stored data: with `--reuse-values`, a release that began with the chart of 0.13.0 lacks the defaults
-below `prometheusRules`. So this file repeats them.
+Stored data: with `--reuse-values`, a release that began with the chart of 0.13.0 lacks
+`prometheusRules`.
 */}}
 {{- if (.Values.prometheusRules).enabled }}
 {{- $values := .Values.prometheusRules }}
-{{- $limit := printf "> %d * 3600" ($values.backupJobMaxAgeHours | default 13 | int64) }}
 {{- range $name := list "alerts" "alerts-central" }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -18,6 +17,6 @@ metadata:
   labels:
     {{- merge (dict) ($values.labels | default dict) (include "pi.labels" $ | fromYaml) | toYaml | nindent 4 }}
 spec:
-  {{- $.Files.Get (printf "alerts/%s.yml" $name) | replace "> 13 * 3600" $limit | trim | nindent 2 }}
+  {{- $.Files.Get (printf "alerts/%s.yml" $name) | trim | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -46,7 +46,7 @@ impl Release<'_> {
     /// Warns of each Secret that the CronJob needs, and that a new namespace does not have yet.
     pub(super) async fn warn_of_missing_upload_key(&self, rendered: &Objects, found: &Findings) {
         let pods = rendered.of_kind(CRON_JOB).map(|job| pod_spec(&job["spec"]["jobTemplate"]));
-        let sources = pods.flat_map(|pod| items(&pod["containers"])).flat_map(|it| items(&it["envFrom"]));
+        let sources = pods.flat_map(|pod| items(&pod["initContainers"])).flat_map(|it| items(&it["envFrom"]));
         let required = sources.map(|source| &source["secretRef"]).filter(|it| it["optional"] != true);
 
         for name in Vec::from_iter(required.filter_map(|it| it["name"].as_str())) {

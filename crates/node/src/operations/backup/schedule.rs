@@ -23,6 +23,8 @@ use super::directory::{Directory, OwnBackup};
 use super::file::{Confirmation, Metadata, verify};
 use crate::operations::Operations;
 
+/// One year.
+const EVERY_S_MAX: u64 = 31_536_000;
 /// The longest interval between checks whether a backup is due.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// How long a shutdown waits for a backup to notice it. A backup on a hanging disk is abandoned.
@@ -40,11 +42,16 @@ pub struct Config {
     pub every_s: u64,
     /// Number of backups to keep; older ones are deleted.
     pub keep: u64,
+    /// Interval at which the Helm chart's CronJob stores backups, in seconds. After two intervals
+    /// without its report, the region raises the alarm `BACKUP_FAILS`. Default: the chart derives
+    /// it from the value `backup.schedule`. Without the CronJob, no report is expected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_every_s: Option<u64>,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { dir: None, every_s: 6 * 3_600, keep: 28 }
+        Self { dir: None, every_s: 6 * 3_600, keep: 28, expected_every_s: None }
     }
 }
 
@@ -52,7 +59,10 @@ impl Config {
     /// Adds each invalid setting to `problems`.
     pub fn check(&self, problems: &mut Problems) {
         self.dir.iter().for_each(|dir| problems.absolute("backup.dir", dir));
-        problems.within("backup.every_s", self.every_s, 1..=31_536_000);
+        problems.within("backup.every_s", self.every_s, 1..=EVERY_S_MAX);
+        if let Some(every_s) = self.expected_every_s {
+            problems.within("backup.expected_every_s", every_s, 1..=EVERY_S_MAX);
+        }
         if self.keep == 0 {
             problems.push(Problem::found("backup.keep", self.keep, "1 or more"));
         }
@@ -209,7 +219,7 @@ mod tests {
 
     #[test]
     fn only_a_schedule_is_overdue_and_only_after_two_intervals() {
-        let hourly = Config { dir: Some("/backups".into()), every_s: 3_600, keep: 1 };
+        let hourly = Config { dir: Some("/backups".into()), every_s: 3_600, ..Config::default() };
         let overdue = [-1, 7_199_999, 7_200_000].map(|age_ms| hourly.overdue(age_ms).is_some());
         assert_eq!(overdue, [false, false, true]);
         assert_eq!(Config::default().overdue(i64::MAX), None);

@@ -21,6 +21,7 @@ use prometheus_client::registry::{Registry, Unit};
 use super::totals::Expiry;
 use super::{CONFIRMED_WITHIN, Monitoring};
 use crate::disk::Disk;
+use crate::operations::backup::Backups;
 
 pub(super) fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
     let node = &monitoring.node;
@@ -45,6 +46,7 @@ pub(super) fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
 
     storage(&mut now, &status, &stats, &node.local.disk);
     security(&mut now, &status);
+    backups(&mut now, &status, &node.backups);
     super::credentials::register(&mut now, core);
     peers(&mut now, &status, &core.clock().ahead_ms());
     speed(&mut now, &status);
@@ -160,10 +162,27 @@ fn security(now: &mut Registry, status: &StatusResponse) {
     let warn_s = u64::try_from(status.certificate_warn_ms / 1_000).unwrap_or_default();
     let help = "Unix time from which the node warns that its certificate or a CA expires; 0 without TLS";
     now.register_with_unit("certificate_warning_timestamp", help, Unit::Seconds, gauge(warn_s));
+}
 
-    let last_s = u64::try_from(status.last_backup_ms / 1_000).unwrap_or_default();
-    let help = "Unix time of the data in the node's last successful scheduled backup; 0 if there is none";
+/// If both the node and the Helm chart's CronJob take backups, the time and the interval are those
+/// of the schedule that is overdue first, so that neither hides the other from an alert.
+fn backups(now: &mut Registry, status: &StatusResponse, backups: &Backups) {
+    let seconds = |time_ms: i64| u64::try_from(time_ms / 1_000).unwrap_or_default();
+    let own = (seconds(status.last_backup_ms), backups.every_s());
+    let reported = status.reported_backups.unwrap_or_default();
+    let reported = (seconds(reported.last_ms), reported.every_s);
+
+    let scheduled = [own, reported].into_iter().filter(|(_, every_s)| *every_s > 0);
+    let (last_s, every_s) =
+        scheduled.min_by_key(|(last_s, every_s)| last_s + 2 * every_s).unwrap_or(reported);
+
+    let help = "Unix time of the data in the last successful scheduled backup, of the node or of the Helm \
+         chart's CronJob; 0 if there is none";
     now.register_with_unit("backup_last_timestamp", help, Unit::Seconds, gauge(last_s));
+    let help = "Interval between scheduled backups; 0 if none are scheduled";
+    now.register_with_unit("backup_interval", help, Unit::Seconds, gauge(every_s));
+    let help = "1 if the node's last scheduled backup failed";
+    now.register("backup_failing", help, gauge(!backups.failure().is_empty()));
 }
 
 fn peers(now: &mut Registry, status: &StatusResponse, ahead_ms: &BTreeMap<NodeId, i64>) {
@@ -211,12 +230,8 @@ fn alarms(now: &mut Registry, status: &StatusResponse, monitoring: &Monitoring) 
     now.register("alarms", "Active alarms in the region by name, as in `pi cluster status`", alarms);
     let help = "1 if the node is a member of a region";
     now.register("member", help, gauge(monitoring.membership() == CheckResult::Passed));
-    let help = "1 if the node's last scheduled backup failed";
-    now.register("backup_failing", help, gauge(!node.backups.failure().is_empty()));
     let help = "1 if the node cannot load its certificate files and would fail to restart";
     now.register("certificate_files_failing", help, gauge(!status.certificate_failure.is_empty()));
-    let help = "Interval between scheduled backups; 0 if none are scheduled";
-    now.register_with_unit("backup_interval", help, Unit::Seconds, gauge(node.backups.every_s()));
     let help = "Audit records waiting to be forwarded; 0 if forwarding is off";
     now.register("audit_forward_pending_records", help, gauge(node.local.audit.trail().forward_pending()));
 }

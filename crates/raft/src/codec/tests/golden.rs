@@ -230,6 +230,7 @@ fn commands() -> impl Iterator<Item = Command> {
         declared(),
         date_changes(),
         revocations(),
+        vec![CommandKind::ReportBackup { data_ms: 1 }],
     ]
     .concat();
     kinds

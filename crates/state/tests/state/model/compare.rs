@@ -24,6 +24,7 @@ pub fn everything(state: &MemoryState, model: &Model) -> TestCaseResult {
     prop_assert_eq!(header.revision, model.revision);
     prop_assert_eq!(header.log_time_ms, model.requests.log_time_ms);
     prop_assert_eq!(header.log_format, model.log_format);
+    prop_assert_eq!(header.reported_backup_ms, model.reported_backup_ms);
 
     for (id, tenant) in &model.tenants {
         secrets(state, model, &parse(id), tenant)?;

@@ -53,6 +53,7 @@ commands! {
     PlacePod: [NotPlaced],
     RegisterMachine: [Invalid, MachineTaken],
     DeleteMachine: [MachineNotFound],
+    ReportBackup: [],
     ReserveNode: [],
     RaiseFormat: [],
 }
@@ -228,6 +229,7 @@ fn required() -> Vec<Case> {
         let oldest = match command {
             "RollbackSecret" | "DropVersion" | "SetHistory" => PAYLOAD_HISTORY,
             "ApplyCredential" => pi_state::DECLARED_CREDENTIALS,
+            "ReportBackup" => pi_state::BACKUP_REPORTS,
             _ => OLDEST_RULES,
         };
         cases.extend((oldest..=NEWEST_FORMAT).map(|format| Case::Ran { command, format }));

@@ -331,12 +331,13 @@ fn region_step() -> BoxedStrategy<Step> {
     });
 
     let reserve = number().prop_map(|above| Step::ReserveNode { above });
+    let report = (-60_000..60_000_i64).prop_map(|age_ms| Step::ReportBackup { age_ms });
 
     // Most formats are old ones, so that a history spends time in each.
     let format = prop_oneof![6 => 0..CLOCKS_MAY_GO_BACK, 1 => CLOCKS_MAY_GO_BACK..=NEWEST_FORMAT];
     let raise = format.prop_map(|format| Step::RaiseFormat { format });
 
-    prop_oneof![3 => audit_head, 2 => reserve, 4 => raise].boxed()
+    prop_oneof![3 => audit_head, 2 => reserve, 4 => raise, 3 => report].boxed()
 }
 
 fn sender(mix: Mix) -> impl Strategy<Value = Sender> {

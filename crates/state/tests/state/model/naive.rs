@@ -77,6 +77,7 @@ pub struct Model {
     /// The newest format that the log may hold.
     pub log_format: u32,
     pub keeps_history: bool,
+    pub reported_backup_ms: i64,
     /// The principal of the current entry.
     pub author: String,
     /// The creator of a credential that the current entry adds.
@@ -201,6 +202,7 @@ impl Model {
             PutSeed { seed_id, wrapped, expect_active } => self.put_seed(*seed_id, wrapped, *expect_active),
             RetireSeed { seed_id } => self.retire_seed(*seed_id),
             AuditHead { node_id, sequence, hash } => self.set_audit_head(*node_id, *sequence, *hash),
+            ReportBackup { data_ms } => Ok(self.report_backup(*data_ms)),
             ReserveNode { above } => Ok(self.reserve_node(*above)),
             RaiseFormat { format } => Ok(self.raise_format(*format)),
 

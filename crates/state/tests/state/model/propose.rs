@@ -106,7 +106,7 @@ impl ObservedSecret {
 impl View<'_> {
     fn command(&self, entry: &Entry, client_ahead_ms: i64) -> Command {
         // This log format has no such command, so an unrelated one takes its place.
-        if needs_history(&entry.step) && self.model.log_format < PAYLOAD_HISTORY {
+        if self.model.log_format < first_format(&entry.step) {
             let step = Step::ReserveNode { above: 0 };
             return self.command(&Entry { step, ..entry.clone() }, client_ahead_ms);
         }
@@ -339,6 +339,9 @@ impl View<'_> {
             Step::AuditHead { node_id, sequence, hash } => {
                 CommandKind::AuditHead { node_id, sequence, hash: [hash; 32] }
             }
+            Step::ReportBackup { age_ms } => {
+                CommandKind::ReportBackup { data_ms: self.model.now_ms - age_ms }
+            }
             Step::ReserveNode { above } => CommandKind::ReserveNode { above },
             Step::RaiseFormat { format } => CommandKind::RaiseFormat { format },
         }
@@ -520,14 +523,19 @@ fn tenant_of(step: &Step) -> Option<Name> {
         | Step::AuditHead { .. }
         | Step::RegisterMachine { .. }
         | Step::DeleteMachine { .. }
+        | Step::ReportBackup { .. }
         | Step::ReserveNode { .. }
         | Step::SetHistory { .. }
         | Step::RaiseFormat { .. } => None,
     }
 }
 
-fn needs_history(step: &Step) -> bool {
-    matches!(step, Step::RollbackSecret { .. } | Step::DropVersion { .. } | Step::SetHistory { .. })
+fn first_format(step: &Step) -> u32 {
+    match step {
+        Step::RollbackSecret { .. } | Step::DropVersion { .. } | Step::SetHistory { .. } => PAYLOAD_HISTORY,
+        Step::ReportBackup { .. } => pi_state::BACKUP_REPORTS,
+        _ => 0,
+    }
 }
 
 fn changes_credential(step: &Step) -> bool {

@@ -163,6 +163,10 @@ pub enum Step {
     DeleteMachine {
         machine: Name,
     },
+    ReportBackup {
+        /// Negative for a time in the future.
+        age_ms: i64,
+    },
     ReserveNode {
         above: u64,
     },

@@ -1,7 +1,7 @@
 //! Compares the bytes of earlier payloads (kept for rollbacks), of their index, and of the answers
 //! about them with `versions.txt`. Nodes of different releases must store equal bytes.
-//! `format_10.txt` has the fields that log format 10 added to payloads and credentials, and
-//! `revocations.txt` the signed revocations of log format 11.
+//! `format_10.txt` has the fields that log format 10 added to payloads and credentials.
+//! `revocations.txt` and `backups.txt` have those of log format 11.
 
 use pi_state::memory::MemoryState;
 use pi_state::{
@@ -86,6 +86,12 @@ fn redated_payloads_and_creators_keep_their_bytes() {
         (Caller::Credential(access_key(1)), put_credential(2, user("acme", "pull"))),
     ];
     assert_golden("format_10.txt", &stored(MARKED_DATE_CHANGES, commands));
+}
+
+#[test]
+fn a_reported_backup_keeps_its_bytes() {
+    let report = (Caller::Insecure, CommandKind::ReportBackup { data_ms: EPOCH_MS - 1 });
+    assert_golden("backups.txt", &stored(pi_state::BACKUP_REPORTS, [report]));
 }
 
 /// One revocation is in force. The other one's credential is deleted, and a new one has its time.

@@ -15,6 +15,7 @@ const RETAINED: &str = "The volumes outlived the namespace";
 
 const EVERY_MINUTE: &str = "* * * * *";
 const JOBS: &str = "kubectl get jobs -n pi -l app=pi-backup";
+const STATUS: &str = "pi cluster status -r us-central1 || true";
 
 /// Follows the guide from the keys' files to the values, which it does not apply.
 pub async fn prepare(site: &mut Site<'_>) -> Result<()> {
@@ -35,11 +36,19 @@ pub async fn turn_on(site: &mut Site<'_>) -> Result<()> {
         return Ok(());
     }
 
-    let before = site.pods(UID).await?;
     prepare(site).await?;
     ensure!(!site.deploy().await?.contains(SCHEDULE), "a task is to schedule backups, which are on");
-    ensure!(site.pods(UID).await? == before, "turning backups on has restarted a node");
-    run_now(site).await.map(drop)
+    site.await_output(STATUS, "Last scheduled backup: none is stored yet").await?;
+    run_now(site).await?;
+    check_reported(site).await
+}
+
+/// Checks that the region knows of the run that has just completed.
+pub async fn check_reported(site: &Site<'_>) -> Result<()> {
+    let status = site.output(STATUS).await?;
+    let is_age = |line: &str| line.starts_with("Last scheduled backup: ") && line.ends_with(" ago");
+    ensure!(status.lines().any(is_age), "the status shows no backup: {status}");
+    Ok(())
 }
 
 /// Starts a run by the guide, and returns the name of the first region's newest file.
@@ -53,8 +62,8 @@ pub async fn run_now(site: &Site<'_>) -> Result<String> {
     after.pop().context("the run has stored no backup")
 }
 
-/// While the bucket is down, a run fails and the nodes restart. The next run retries until the
-/// bucket is back, and succeeds without one of the nodes.
+/// While the bucket is down, a run fails, the nodes restart, and they raise an alarm. The next run
+/// retries until the bucket is back, and succeeds without one of the nodes.
 pub async fn outlast_an_outage(site: &mut Site<'_>) -> Result<()> {
     turn_on(site).await?;
     let (pods, files) = (site.pods(UID).await?, site.bucket.files()?);
@@ -66,6 +75,7 @@ pub async fn outlast_an_outage(site: &mut Site<'_>) -> Result<()> {
     site.deploy().await?;
     ensure!(stages::restarted(site, &pods).await?.len() == 3, "not every node has restarted");
     site.await_output(JOBS, "Failed").await?;
+    site.await_output(STATUS, "BACKUP_FAILS").await?;
 
     site.values["backup"]["timeoutSeconds"] = 3600.into();
     site.deploy().await?;
@@ -95,7 +105,7 @@ async fn await_failed_upload(site: &Site<'_>) -> Result<String> {
     site.await_output(&format!("{newest}spec.activeDeadlineSeconds}}'"), "3600").await?;
     let job = site.output(&format!("{newest}metadata.name}}'")).await?;
 
-    let cause = "jsonpath='{..containerStatuses[*].state.terminated.message}'";
+    let cause = "jsonpath='{..initContainerStatuses[*].state.terminated.message}'";
     site.await_output(&format!("kubectl get pods -n pi -l job-name={job} -o {cause}"), "connection refused")
         .await?;
     Ok(job)
@@ -120,6 +130,7 @@ pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
     ensure!(empty > good && group_of(&empty) != group_of(&good), "{empty} does not hide {good}");
 
     fetch(site, &good).await?;
+    site.follow("Practise a restore", "--drill").await?;
     restore_without_a_namespace(site).await?;
     let listed = site.run("pi --config acme.yaml secret list").await?;
     ensure!(listed.contains("before-backup") && !listed.contains("after-backup"), "wrong secrets");

@@ -28,7 +28,8 @@ pub async fn upgrade(site: &mut Site<'_>) -> Result<()> {
     let cron_jobs = site.output("kubectl get cronjobs -n pi -o name").await?;
     ensure!(cron_jobs.is_empty(), "the upgrade has created {cron_jobs}");
 
-    // These values stay in values.yaml, so the backups are on during the upgrade.
+    // These values stay in values.yaml, so the backups are on during the upgrade. The first run has
+    // the previous image, which reports nothing.
     backups::prepare(site).await?;
     site.write("backup.yaml", &json!({"backup": site.values["backup"]}).to_string())?;
     site.run(&format!("{REUSE_VALUES} {chart:?} -f backup.yaml")).await?;
@@ -41,6 +42,8 @@ pub async fn upgrade(site: &mut Site<'_>) -> Result<()> {
     stages::check_upgraded(site, &image).await?;
     site.run("pi cluster upgrade finalize -r us-central1").await?;
     stages::check_nothing_restarts(site).await?;
+    backups::run_now(site).await?;
+    backups::check_reported(site).await?;
 
     site.stop_load(load).await?;
     site.verify().await

@@ -22,8 +22,8 @@ const GATEWAYS: [&str; 2] = ["pi.example.com:7100", "eu.pi.example.com:7100"];
 /// Adds a region, replaces one of its nodes, restores it, and removes it. The first region's nodes
 /// keep running.
 pub async fn add_and_remove_a_region(site: &mut Site<'_>) -> Result<()> {
-    let before = site.pods(UID).await?;
     backups::turn_on(site).await?;
+    let before = site.pods(UID).await?;
     add(site).await?;
     back_up_both_regions(site).await?;
     rotate_through_each_gateway(site, "added").await?;

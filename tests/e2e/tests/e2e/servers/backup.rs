@@ -2,14 +2,16 @@
 //! acknowledged writes afterwards.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use pi_client::{CallOptions, reason, secrets};
 use pi_dev::{Process, Role};
-use pi_e2e::command::{program, succeed};
+use pi_e2e::command::{output_of, program, succeed};
+use pi_e2e::monitoring::answers;
 use pi_e2e::process::{await_logged, log_of};
 use pi_e2e::request::store;
-use pi_e2e::status::{alarm, status};
+use pi_e2e::status::{alarm, status, status_with_alarm};
 use pi_e2e::{
     Exit, Load, Pi, TestCluster, US, assert_has, await_equal_replicas, channel, eventually, one_region,
     payload, pi_region, request, tenant,
@@ -178,6 +180,68 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
         ran.out.contains("DATA_LOST: node 2").then_some(())
     };
     eventually("an alarm reports node 2's empty disk", lost).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reported_backup_outlasts_leaders_and_restarts_but_not_a_restore() {
+    let shape = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        spec.region_settings.push(("backup.expected_every_s".into(), "1".into()));
+    };
+    let mut cluster = TestCluster::start("reported-backup", shape).await.unwrap();
+    let (pi, config) = (Pi::configured(cluster.dir()), cluster.dir().join("config"));
+    let files = ["first", "second"].map(|name| cluster.dir().join(name).to_str().unwrap().to_owned());
+    let back_up = async |file: &str| pi.ok(&["cluster", "backup", "-r", US, "--output", file]).await;
+    let report = async |file: &str| {
+        let mut verify = program("pi-region");
+        verify.args(["backup", "verify", file]).env("CHART_REPORTS_WITH", &config);
+        output_of(verify).await.unwrap()
+    };
+    let last_backup = async || status_with_alarm(&pi, "BACKUP_FAILS", 0).await.0["lastBackup"].take();
+    let shown = async || pi.run(&["cluster", "status", "-r", US]).await.unwrap().out;
+
+    back_up(&files[0]).await;
+    flip(files[0].as_ref(), files[1].as_ref());
+    report(&files[1]).await.exits(Exit::Error).reports("damaged");
+    assert!(last_backup().await.is_null());
+    assert_has(&shown().await, &["\nLast scheduled backup: none is stored yet\n"]);
+
+    let verified = report(&files[0]).await.succeeded();
+    assert_has(&verified, &["region/us-central1 has recorded the backup"]);
+    assert_has(&shown().await, &["\nLast scheduled backup: ", " ago\n"]);
+    let reported = last_backup().await;
+    let time = reported.as_str().unwrap();
+    assert_has(&verified, &[&format!("every change up to {}", time.trim_end_matches('Z'))]);
+    let seconds = succeed(Command::new("date").args(["+%s", "--date", time]));
+
+    let nodes = [1, 2, 3].map(|node| cluster.process(Role::Region, US, node).clone());
+    pi.ok(&["cluster", "transfer-leader", "-r", US]).await;
+    for node in 1..=3 {
+        cluster.kill(Role::Region, US, node).await.unwrap();
+    }
+    (1..=3).for_each(|node| cluster.start(Role::Region, US, node).unwrap());
+    cluster.ready().await.unwrap();
+    assert_eq!(last_backup().await, reported);
+    for (metric, value) in [("last_timestamp", seconds.trim()), ("interval", "1")] {
+        let line = format!("pi_region_backup_{metric}_seconds{{region=\"{US}\",node=\"2\"}} {value}\n");
+        answers(&nodes[1], "/metrics", 200, &line).await;
+    }
+
+    // The second backup contains the report of the first.
+    std::fs::remove_file(&files[1]).unwrap();
+    back_up(&files[1]).await;
+    for node in &nodes {
+        cluster.kill(Role::Region, US, node.node).await.unwrap();
+        wipe(node);
+        done(node, &["init"]);
+    }
+    done(&nodes[0], &["restore", &files[1]]);
+    (1..=3).for_each(|node| cluster.start(Role::Region, US, node).unwrap());
+    cluster.ready().await.unwrap();
+
+    // A Job that began before the restore reports late, and does not fail.
+    report(&files[1]).await.exits(Exit::Success).reports("from before a restore");
+    assert!(last_backup().await.is_null());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

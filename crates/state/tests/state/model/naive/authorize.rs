@@ -34,6 +34,7 @@ fn audience(kind: &CommandKind) -> Audience {
         | PutSeed { .. }
         | RetireSeed { .. }
         | DeleteMachine { .. }
+        | ReportBackup { .. }
         | ReserveNode { .. }
         | RaiseFormat { .. } => Audience::Operator,
         SetPodStatus { .. } | RegisterMachine { .. } => Audience::Kubelet,

@@ -147,6 +147,16 @@ impl Model {
         Ok(Outcome::AuditHeadSet)
     }
 
+    pub(super) fn report_backup(&mut self, data_ms: i64) -> Outcome {
+        let is_ahead = data_ms > self.now_ms || self.reported_backup_ms > self.now_ms;
+        if is_ahead {
+            self.reported_backup_ms = self.now_ms;
+        } else if data_ms > self.reported_backup_ms {
+            self.reported_backup_ms = data_ms;
+        }
+        Outcome::BackupReported
+    }
+
     pub(super) fn reserve_node(&mut self, above: u64) -> Outcome {
         let node_id = 1 + self.nodes.last().copied().unwrap_or(0).max(above);
         self.nodes.push(node_id);

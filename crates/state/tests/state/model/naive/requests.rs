@@ -232,5 +232,6 @@ fn target(command: &Command) -> Option<String> {
         RaiseFormat { .. } => "raise format".to_owned(),
         PutSeed { .. } | RetireSeed { .. } | Reseal { .. } | AuditHead { .. } => return None,
         SetPodStatus { .. } | PlacePod { .. } | RegisterMachine { .. } => return None,
+        ReportBackup { .. } => return None,
     })
 }

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use pi_e2e::command::{output_of, succeed};
+use pi_e2e::command::output_of;
 use pi_e2e::files::{read, write_in};
-use pi_e2e::{ControlPlane, Exit, Prometheus, Supervised, eventually};
+use pi_e2e::{ControlPlane, Exit, Supervised, eventually};
 use pi_test_report::markdown;
 use serde_json::{Value, json};
 
@@ -61,15 +61,18 @@ async fn the_uploader_gets_its_settings_but_no_credential_key_or_permission() {
 
     let volumes = spec["volumes"].as_array().unwrap().iter().filter(|it| it.get("emptyDir").is_none());
     assert_eq!(Vec::from_iter(volumes.map(|it| &it["secret"]["secretName"])), ["pi-rollout"]);
-    let (take, verify, upload) = (&spec["initContainers"][0], &spec["containers"][1], &spec["containers"][0]);
+    let (take, upload, verify) =
+        (&spec["initContainers"][0], &spec["initContainers"][1], &spec["containers"][0]);
     assert_eq!(names(&take["volumeMounts"]), ["pi-credential", "pi-backup"]);
-    assert_eq!(names(&verify["volumeMounts"]), ["pi-backup"]);
+    assert_eq!(names(&verify["volumeMounts"]), ["pi-credential", "pi-backup"]);
     assert_eq!(names(&upload["volumeMounts"]), ["pi-backup", "pi-tmp", "own"]);
 
     for ours in [take, verify] {
         assert!(ours["image"] == "localhost/pi:1" && ours["envFrom"].is_null());
     }
-    assert!(names(&take["env"]) == ["CHART_VERIFIES_BACKUP"] && verify["env"].is_null());
+    assert!(
+        names(&take["env"]) == ["CHART_VERIFIES_BACKUP"] && names(&verify["env"]) == ["CHART_REPORTS_WITH"]
+    );
     assert_eq!(upload["env"], own["backup"]["upload"]["env"]);
     assert_eq!(upload["envFrom"][0]["secretRef"]["name"], "pi-backup-upload");
 
@@ -88,13 +91,16 @@ async fn backups_are_off_only_on_request_and_pause_while_a_node_is_held() {
     };
     assert!(release.helm("install", &[]).await.succeeded().contains(WARNING));
     assert_eq!(release.get("apis/batch/v1", "cronjobs").await["items"], json!([]));
-    let (node, values) = (release.first_node().await, release.backup_values());
+    let values = release.backup_values();
 
     upgrade(&[&values, "--set=hold={10}"]).await;
     assert_eq!(release.cron_job().await["suspend"], true);
     assert!(!upgrade(&[&values]).await.contains(WARNING));
     assert_eq!(release.cron_job().await["suspend"], false);
-    assert_eq!(release.first_node().await, node, "backups have changed the nodes' pods");
+
+    let node = release.first_node().await;
+    upgrade(&[&values, "--set=backup.schedule=30 */6 * * *"]).await;
+    assert_eq!(release.first_node().await, node, "the same interval has changed the nodes' pods");
 
     // The operator must choose, also for a restore, unless the nodes have a schedule of their own.
     fs::write(release.path("values.yaml"), "image: localhost/pi:1\n").unwrap();
@@ -136,6 +142,7 @@ async fn backups_need_only_an_image_and_a_bucket_even_without_the_charts_default
         ("--set=backup.upload.envFrom=null", "needs the variable BUCKET"),
         ("--set=backup.image=localhost/other:1", "'image' not allowed"),
         ("--set=backup.timeoutSeconds=0", "/backup/timeoutSeconds"),
+        ("--set=backup.schedule=daily", "needs five fields"),
     ] {
         let ran = render(option).await;
         assert!(ran.code != Exit::Success && ran.err.contains(expected), "{option}: {ran:?}");
@@ -184,34 +191,32 @@ async fn the_guide_shows_why_a_run_without_a_pod_has_failed() {
     }
 }
 
-#[test]
-fn the_guides_query_has_a_row_only_for_a_region_with_both_metrics_of_the_alert() {
-    if let Some(why) = Prometheus::skip_reason() {
-        return pi_test_report::skip(why);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_nodes_expect_a_backup_within_the_longest_pause_of_the_schedule() {
+    const HOUR: u32 = 3_600;
+    const DAY: u32 = 24 * HOUR;
+    let Some(release) = Release::new().await else { return };
+    let values = release.backup_values();
+
+    for (schedule, every_s) in [
+        ("0 */6 * * *", 6 * HOUR),
+        ("* * * * *", 60),
+        ("5/25 * ? * *", 25 * 60),
+        ("@hourly", HOUR),
+        ("@every 1h30m", 90 * 60),
+        ("30  8-18/2,22 * * *", 10 * HOUR),
+        ("0 3 * * *", DAY),
+        ("0 * * * 1-5", 3 * DAY),
+        ("0 3 * * mon-fri", 7 * DAY),
+        ("0 3 1,15 * *", 17 * DAY),
+        ("0 3 1 jan *", 365 * DAY),
+    ] {
+        let option = format!("--set-literal=backup.schedule={schedule}");
+        let options = ["--show-only=templates/nodes.yaml", &values, &option];
+        let objects: Vec<Value> =
+            serde_saphyr::from_multiple(&release.helm("template", &options).await.succeeded()).unwrap();
+        let node = objects.iter().find(|it| it["kind"] == "StatefulSet").unwrap();
+        let expected = json!([{"name": "CHART_BACKUP_EVERY_S", "value": every_s.to_string()}]);
+        assert_eq!(node["spec"]["template"]["spec"]["containers"][0]["env"], expected, "{schedule}");
     }
-    let (created, succeeded) = ("kube_cronjob_created", "kube_cronjob_status_last_successful_time");
-    let alerts = read("deploy/prometheus/alerts.yml");
-    assert!(alerts.contains(created) && alerts.contains(succeeded), "the alert uses other metrics");
-
-    let series = |metric, namespace, job| format!(r#"{metric}{{namespace="{namespace}",cronjob="{job}"}}"#);
-    let input = [
-        series(created, "both", "pi-backup"),
-        series(succeeded, "both", "pi-backup"),
-        series(created, "first", "pi-backup"),
-        series(succeeded, "second", "pi-backup"),
-        series(created, "both", "other"),
-        series(succeeded, "both", "other"),
-    ];
-    let test = json!({"tests": [{
-        "interval": "1m",
-        "input_series": Vec::from_iter(input.iter().map(|series| json!({"series": series, "values": "1"}))),
-        "promql_expr_test": [{"expr": guide_block("promql", 0), "exp_samples": [{"labels": input[0], "value": 1}]}],
-    }]});
-
-    let dir = tempfile::tempdir().unwrap();
-    succeed(Command::new("promtool").args([
-        "test",
-        "rules",
-        &write_in(dir.path(), "test.yml", test.to_string()),
-    ]));
 }

@@ -1,6 +1,7 @@
 //! What operators do with `pi`: credentials, status, leadership, keys and backups.
 
 use pi_dev::Role;
+use pi_e2e::command::output_of;
 use pi_e2e::status::healthy;
 use pi_e2e::{Exit, Pi, US, payload, tenant};
 use serde_json::json;
@@ -70,4 +71,9 @@ pub async fn manage_the_region(site: &mut Site, build: &Build) {
     let backup = site.new_path();
     pi.ok(&["cluster", "backup", "-r", US, "--output", &backup]).await;
     assert!(std::fs::metadata(&backup).unwrap().len() > 8 * 4_096, "the backup lacks the largest secrets");
+
+    // The chart's CronJob succeeds with every image, also if the region cannot record its report.
+    let mut verify = std::process::Command::new(build.program("pi-region"));
+    verify.args(["backup", "verify", &backup]).env("CHART_REPORTS_WITH", site.cluster.dir().join("config"));
+    output_of(verify).await.unwrap().succeeded();
 }
