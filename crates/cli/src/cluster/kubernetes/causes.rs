@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::objects::{CLAIM, GATEWAY, HOOK, JOB, NODE, Objects, POD, ROLLOUT, STATEFUL_SET, node_of};
@@ -14,6 +15,8 @@ use crate::cluster::workload::{
 const NO_IMAGE: [&str; 4] = ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
 /// The reasons with which every container waits for a moment.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+/// How long a pod may be pending before it counts as stuck.
+const STARTS_WITHIN: SignedDuration = SignedDuration::from_mins(1);
 
 /// Why one object has no ready pod. Displays as a sentence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,9 +124,13 @@ fn without_pod(objects: &Objects) -> impl Iterator<Item = &Value> {
 }
 
 /// Whether a pod will not run by itself: it has no machine, or keeps failing. A lost machine's pod
-/// stays terminating.
+/// stays terminating, and one whose disk is gone stays pending.
 pub(super) fn is_stuck(pod: &Value) -> bool {
-    is_terminating(pod) || matches!(trouble(pod), Some((Kind::Stuck, _)))
+    let created = text(&pod["metadata"]["creationTimestamp"]).parse::<Timestamp>();
+    let is_old = created.is_ok_and(|time| time.duration_until(Timestamp::now()) > STARTS_WITHIN);
+    let stays_pending = is_old && pod["status"]["phase"] == "Pending";
+
+    stays_pending || is_terminating(pod) || matches!(trouble(pod), Some((Kind::Stuck, _)))
 }
 
 /// Why a pod is not ready. `None` if it is, or if it has succeeded.
@@ -218,5 +225,12 @@ mod tests {
         assert_eq!(causes(&[&creating], &[]), [(Kind::Pending, "pod/pod is pending".into())]);
         let unmounted = causes(&[&creating], &[warning("pod", 0, "secret not found")]);
         assert_eq!(unmounted, [(Kind::Stuck, "pod/pod has not started: secret not found".into())]);
+    }
+
+    #[test]
+    fn a_pending_pod_is_stuck_only_after_its_time_to_start() {
+        let pod = |created: Timestamp| json!({"metadata": {"creationTimestamp": created.to_string()}, "status": {"phase": "Pending"}});
+        assert!(is_stuck(&pod(Timestamp::UNIX_EPOCH)));
+        assert!(!is_stuck(&pod(Timestamp::MAX)));
     }
 }
