@@ -512,14 +512,14 @@ tests:
           - exp_labels: { region: "us", node: "1", severity: "ticket" }
             exp_annotations:
               summary: "us/1 has a backup schedule, but no successful backup"
-              action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md"
+              action: "check the node's log for the cause, or in Kubernetes that of the last Job of pi-backup; see /usr/share/doc/pi-secrets/operating/backups.md"
       - eval_time: 61m
         alertname: PiBackupOld
         exp_alerts:
           - exp_labels: { region: "us", node: "2", severity: "ticket" }
             exp_annotations:
               summary: "the last successful backup of node us/2 is 1h 0m 0s old"
-              action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md"
+              action: "check the node's log for the cause, or in Kubernetes that of the last Job of pi-backup; see /usr/share/doc/pi-secrets/operating/backups.md"
   - name: audit forwarding is stuck (1), or only busy (2)
     interval: 1m
     input_series:

@@ -274,7 +274,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.region }}/{{ $labels.node }} has a backup schedule, but no successful backup"
-          action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md"
+          action: "check the node's log for the cause, or in Kubernetes that of the last Job of pi-backup; see /usr/share/doc/pi-secrets/operating/backups.md"
       - alert: PiBackupOld
         expr: >-
           time() - (pi_region_backup_last_timestamp_seconds > 0)
@@ -284,7 +284,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "the last successful backup of node {{ $labels.region }}/{{ $labels.node }} is {{ $value | humanizeDuration }} old"
-          action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md"
+          action: "check the node's log for the cause, or in Kubernetes that of the last Job of pi-backup; see /usr/share/doc/pi-secrets/operating/backups.md"
   - name: pi-secrets
     rules:
       - alert: PiSecretsExpire
