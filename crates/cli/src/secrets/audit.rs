@@ -34,6 +34,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 const SHOWN_CLAIMS: [&str; 6] = ["repository", "run", "job", "pod", "email", "username"];
 /// Stands for a secret whose name the region no longer knows.
 const UNKNOWN: &str = "<unknown>";
+/// The guide to the trails of nodes that have left.
+const KEPT_TRAILS: &str = "/usr/share/doc/pi-secrets/operating/audit.md#reach-the-nodes-trails";
 
 /// `pi secret audit`.
 #[derive(Debug, Args)]
@@ -172,9 +174,11 @@ impl Searched<'_> {
         let (mut starts, others): (Vec<&AuditGap>, Vec<_>) =
             self.gaps.iter().partition(|gap| gap.cause() == Cause::TrailBegins);
         starts.retain(|gap| !gap.is_first_start || complete_since.is_none());
-        for gap in others.into_iter().chain(starts.into_iter().max_by_key(|gap| gap.until_ms)) {
-            self.region.warn(&warning(gap));
-        }
+        let gaps = others.into_iter().chain(starts.into_iter().max_by_key(|gap| gap.until_ms));
+        let mut warnings = Vec::from_iter(gaps.map(|gap| warning(gap, &self.gaps)));
+        // The earlier nodes of a restored region share one warning.
+        warnings.dedup();
+        warnings.iter().for_each(|warning| self.region.warn(warning));
 
         let is_unknown = |row: &&AuditRow| row.event.as_ref().is_some_and(|event| event.is_secret_unknown);
         let unknown: u64 = self.rows.iter().filter(is_unknown).map(|row| row.count).sum();
@@ -239,7 +243,7 @@ impl Searched<'_> {
     }
 }
 
-fn warning(gap: &AuditGap) -> String {
+fn warning(gap: &AuditGap, all: &[AuditGap]) -> String {
     let (node, time) = (gap.node_id, end_of(gap));
     let before = |why: String| format!("records before {time} may be missing, because {why}");
     let of_node = |why: &str| format!("records of node {node} may be missing, because {why}");
@@ -250,16 +254,20 @@ fn warning(gap: &AuditGap) -> String {
             before(format!("node {node} has changed the key that hashes the names of secrets"))
         }
         Cause::NodeRemoved => {
-            before(format!("node {node} was removed. An operator may still have its trail"))
+            before(format!("node {node} was removed. Ask an operator to search its trail ({KEPT_TRAILS})"))
         }
         Cause::TooManyRows => before(format!(
             "there are too many rows (at most {ROWS_MAX}, or 2 MiB). To see them, search a shorter period \
              with --since and --until, or one secret or credential"
         )),
         Cause::RegionRestored => {
-            "the region was restored or recovered, so the records of its earlier nodes are \
-             missing. An operator may still have their trails"
-                .to_owned()
+            let earlier = all.iter().filter(|it| it.cause == gap.cause && it.node_id != 0);
+            let names = Vec::from_iter(earlier.map(|it| format!("node {}", it.node_id)));
+            let names = if names.is_empty() { String::new() } else { format!(": {}", names.join(", ")) };
+            format!(
+                "the region was restored or recovered, so the records of its earlier nodes are missing{names}. \
+                 Ask an operator to search their trails ({KEPT_TRAILS})"
+            )
         }
         Cause::TrailOff => of_node("its audit trail is turned off"),
         Cause::TrailFailing => of_node("it cannot write its audit trail. Ask an operator to repair it"),

@@ -105,6 +105,17 @@ async fn anchor_own(node: &Operations, mismatch_reported: &mut bool) -> Result<(
     Ok(())
 }
 
+/// Gives a leaving node the head of an empty trail, unless it has a head. Only by its head does a
+/// tenant's search know of a former node. A failure must not hold up the removal.
+pub(super) async fn remember(node: &Operations, leaving: NodeId) {
+    let known = anchors(&*node.core.replica().read_stale());
+    if known.is_ok_and(|anchors| anchors.iter().all(|anchor| anchor.node != leaving))
+        && let Err(failure) = propose(node, leaving, Head::GENESIS).await
+    {
+        tracing::debug!(%failure, leaving, "cannot store a leaving node's audit trail hash in the Raft log");
+    }
+}
+
 async fn propose(node: &Operations, of: NodeId, head: Head) -> Result<()> {
     let kind = CommandKind::AuditHead { node_id: of, sequence: head.sequence, hash: head.hash.0 };
     match node.core.propose_as_node(None, kind, Instant::now() + TIMEOUT).await? {

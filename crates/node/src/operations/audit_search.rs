@@ -39,6 +39,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 const WAITS_MAX: u32 = 20;
 /// Enough for the positions of far more nodes than a region can have.
 const TOKEN_BYTES_MAX: usize = 4_096;
+/// The most nodes from before a restore that a search names. Ids can have large gaps.
+const EARLIER_NODES_MAX: usize = 32;
 
 /// The next position of each node that has not finished.
 pub(super) type Positions = BTreeMap<NodeId, AuditPosition>;
@@ -132,7 +134,8 @@ impl Operations {
         let now_ms = self.core.clock().now_ms();
 
         // A node anchors each new record within one interval.
-        for head in query::audit_heads(&**view)? {
+        let heads = query::audit_heads(&**view)?;
+        for head in &heads {
             let until_ms = head.time_ms.saturating_add_unsigned(millis(self.anchor_every)).min(now_ms);
             if !members.contains_key(&head.node_id) && until_ms >= since_ms {
                 findings.add_gap(Cause::NodeRemoved, head.node_id, until_ms);
@@ -145,7 +148,19 @@ impl Operations {
             let is_alone = members.len() == 1 || self.core.replica().awaits_voters();
             let until_ms =
                 if is_alone { now_ms.saturating_sub_unsigned(millis(self.started.elapsed())) } else { 0 };
-            findings.add_gap(Cause::RegionRestored, 0, until_ms);
+
+            // A restore deletes the heads, and its backup lacks the nodes that joined later. But
+            // ids only grow, so the earlier nodes have the ids that nothing else accounts for.
+            let ids = query::node_ids(&**view)?;
+            let is_earlier = |id: &NodeId| {
+                !members.contains_key(id)
+                    && !ids.reserved.contains(id)
+                    && heads.iter().all(|head| head.node_id != *id)
+            };
+            let earlier = Vec::from_iter((1..=ids.highest).rev().filter(is_earlier).take(EARLIER_NODES_MAX));
+            for id in if earlier.is_empty() { vec![0] } else { earlier } {
+                findings.add_gap(Cause::RegionRestored, id, until_ms);
+            }
         }
         Ok(findings)
     }

@@ -396,3 +396,21 @@ async fn all_nodes_are_searched_and_a_silent_or_removed_one_is_reported() {
     assert_eq!(gaps(&search(&second, of("db", since_ms + 1)).await), [(Cause::NodeRemoved, old)]);
     assert_eq!(gaps(&search(&second, of("db", now_ms() + 1_001)).await), []);
 }
+
+#[tokio::test]
+async fn a_node_that_leaves_before_its_first_anchor_is_reported() {
+    let configure = |config: &mut Config| {
+        steady(config);
+        config.audit.anchor_every_s = 86_400;
+    };
+    let mut nodes = three_configured(configure).await;
+    let (leader, leaving) = (take_leader(&mut nodes).await, nodes[0].member.id);
+    let since_ms = now_ms();
+
+    let remove = || async {
+        let request = RemoveNodeRequest { region: REGION.into(), node_id: leaving, ..Default::default() };
+        leader.members().remove_node(operator(request)).await.map(|it| it.into_inner().change.unwrap().done)
+    };
+    wait_for("remove the node", remove, |done| matches!(done, Ok(true))).await.unwrap();
+    assert_eq!(gaps(&search(&leader, of("db", since_ms)).await), [(Cause::NodeRemoved, leaving)]);
+}

@@ -31,8 +31,8 @@ use tonic::Request;
 use super::newcomer::JoiningNode;
 use crate::address::is_host_and_port;
 use crate::core::{Call, Reply, serve};
-use crate::operations::Operations;
 use crate::operations::status::wire_member;
+use crate::operations::{Operations, anchor};
 use crate::validate::Freshness;
 use crate::{Failure, Result};
 
@@ -217,6 +217,9 @@ impl Operations {
             // A step that changes nothing is not audited.
             call.skip_audit = validate_only || (change.is_none() && next != Next::HandOver);
             if !validate_only {
+                if let Next::Leave(node) = next {
+                    anchor::remember(self, node).await;
+                }
                 if let Some(change) = change {
                     let at = seen.members.membership_index;
                     let changed = self.core.replica().change_members(change, at, call.deadline);
