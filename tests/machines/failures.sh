@@ -83,6 +83,8 @@ set_nodes '1=1 3=3 6=2' '2, 4, 5'
 succeeds deploy
 shows 'node 2 was stopped' 'nodes 1, 3, 6$'
 on 'cd /var/lib/pi-region/.set-aside/node-2; ls marker.json heads.jsonl audit' 2
+succeeds pi cluster audit -f cluster.toml -r us-central1 --node 2
+shows '^node 2 of us-central1: whole, .*/.set-aside/node-2/audit'
 kill_machines 4 5
 ok "a new node takes the machine of a running one, whose data stays"
 

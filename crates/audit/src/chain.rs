@@ -23,7 +23,7 @@ const HASH: &[u8] = b"\",\"hash\":\"";
 const END: &[u8] = b"\"}";
 
 /// Maximum length of a line, including its newline.
-pub(crate) const LINE_BYTES_MAX: usize = 16 * 1024;
+pub const LINE_BYTES_MAX: usize = 16 * 1024;
 
 impl Hash {
     fn of(bytes: &[u8]) -> Self {

@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 /// Hashes are truncated to this many bytes.
 const HASH_BYTES: usize = 16;
 /// The fingerprint of [`Names::Clear`].
-pub(crate) const CLEAR: &str = "clear";
+pub const CLEAR: &str = "clear";
 
 /// The key with which names are hashed. No `Debug`; wiped when dropped.
 #[derive(Clone)]

@@ -224,27 +224,37 @@ pub fn verify(dir: &Path, anchors: &[Anchor]) -> Result<Report, Damage> {
             walk.damage.add(Fault::Io(error).at(&segment.path, None));
         }
     }
-    let Walk { report, mut damage, invalid_lines, deleted, start, last, .. } = walk;
+    walk.report.segments = all.len() as u64;
+    walk.finish(dir, all.first().map_or(dir, |first| &first.path))
+}
 
-    // After a crash, records that retention meant to delete may still be present.
-    let explained = start == Head::GENESIS
-        || deleted.contains(&Deletion { through: start.sequence, hash: Some(start.hash) })
-        || deleted.iter().any(|deletion| deletion.through > start.sequence);
-    if !explained {
-        damage.add(Fault::Beginning(report.first).at(all.first().map_or(dir, |first| &first.path), Some(1)));
+/// Verifies a trail that arrives line by line, without its files.
+pub struct Stream<'a> {
+    walk: Walk<'a>,
+    name: &'a Path,
+    lines: u64,
+}
+
+impl<'a> Stream<'a> {
+    /// Expects the trail of `node`. Faults have `name` in place of a file.
+    pub fn new(name: &'a Path, node: u64, anchors: &'a [Anchor]) -> Self {
+        let walk = Walk { anchors, report: Report { node, ..Report::default() }, ..Walk::default() };
+        Self { walk, name, lines: 0 }
     }
 
-    // A truncated chain is still valid. Only an anchor beyond its end reveals the loss.
-    let of_node = anchors.iter().filter(|anchor| report.node == 0 || anchor.node == report.node);
-    let latest = of_node.max_by_key(|anchor| anchor.head.sequence);
-    let end = report.head.sequence.saturating_add(invalid_lines).max(report.anchored);
-    if let Some(anchor) = latest.filter(|anchor| anchor.head.sequence > end) {
-        let (path, line) = last.unzip();
-        damage.add(Fault::End(report.head.sequence, *anchor).at(path.unwrap_or(dir), line));
+    /// Checks the next line, with its newline.
+    pub fn push(&mut self, line: &[u8]) {
+        self.lines += 1;
+        self.walk.line(self.name, self.lines, line, None);
     }
 
-    let report = Report { segments: all.len() as u64, ..report };
-    if damage.faults.is_empty() { Ok(report) } else { Err(Damage { rest: Box::new(report), ..damage }) }
+    /// Checks the trail's start and end.
+    pub fn finish(mut self) -> Result<Report, Damage> {
+        if self.lines == 0 {
+            self.walk.damage.add(Fault::NoTrail.at(self.name, None));
+        }
+        self.walk.finish(self.name, self.name)
+    }
 }
 
 /// The last record that one run of retention deleted.
@@ -263,39 +273,63 @@ impl<'a> Walk<'a> {
             reader.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line)?;
             // Only the last segment may end within a line.
             let may_be_torn = is_last && line.len() < LINE_BYTES_MAX;
-            let link = match line.strip_suffix(b"\n") {
-                Some(content) => Link::read(content),
-                None if line.is_empty() || may_be_torn => {
+            if !line.ends_with(b"\n") {
+                if line.is_empty() || may_be_torn {
                     self.report.torn_bytes = line.len() as u64;
                     break;
                 }
-                None => {
-                    reader.skip_until(b'\n')?;
-                    Err(BadLine::Malformed)
-                }
-            };
-
-            let link = match link {
-                Ok(link) => link,
-                Err(bad) => {
-                    self.damage.add(Fault::Line(bad).at(path, Some(at)));
-                    self.invalid_lines += 1;
-                    continue;
-                }
-            };
-
-            if at == 1 && link.sequence != named {
-                self.damage.add(Fault::Name(link.sequence, named).at(path, None));
+                reader.skip_until(b'\n')?;
             }
-            if let Err(bad) = self.advance(link) {
-                self.damage.add(Fault::Line(bad).at(path, Some(at)));
-            }
-            if let Err(fault) = self.record(&line) {
-                self.damage.add(fault.at(path, Some(at)));
-            }
-            self.last = Some((path, at));
+            self.line(path, at, &line, (at == 1).then_some(named));
         }
         Ok(())
+    }
+
+    /// Checks the line number `at` of `path`. `named` is the record that the file's name promises.
+    fn line(&mut self, path: &'a Path, at: u64, line: &[u8], named: Option<u64>) {
+        let link = match line.strip_suffix(b"\n").map_or(Err(BadLine::Malformed), Link::read) {
+            Ok(link) => link,
+            Err(bad) => {
+                self.damage.add(Fault::Line(bad).at(path, Some(at)));
+                self.invalid_lines += 1;
+                return;
+            }
+        };
+
+        if let Some(named) = named.filter(|named| *named != link.sequence) {
+            self.damage.add(Fault::Name(link.sequence, named).at(path, None));
+        }
+        if let Err(bad) = self.advance(link) {
+            self.damage.add(Fault::Line(bad).at(path, Some(at)));
+        }
+        if let Err(fault) = self.record(line) {
+            self.damage.add(fault.at(path, Some(at)));
+        }
+        self.last = Some((path, at));
+    }
+
+    /// Checks the start and the end of the trail in `dir`, whose first file is `first`.
+    fn finish(self, dir: &Path, first: &Path) -> Result<Report, Damage> {
+        let Self { anchors, report, mut damage, invalid_lines, deleted, start, last } = self;
+
+        // After a crash, records that retention meant to delete may still be present.
+        let explained = start == Head::GENESIS
+            || deleted.contains(&Deletion { through: start.sequence, hash: Some(start.hash) })
+            || deleted.iter().any(|deletion| deletion.through > start.sequence);
+        if !explained {
+            damage.add(Fault::Beginning(report.first).at(first, Some(1)));
+        }
+
+        // A truncated chain is still valid. Only an anchor beyond its end reveals the loss.
+        let of_node = anchors.iter().filter(|anchor| report.node == 0 || anchor.node == report.node);
+        let latest = of_node.max_by_key(|anchor| anchor.head.sequence);
+        let end = report.head.sequence.saturating_add(invalid_lines).max(report.anchored);
+        if let Some(anchor) = latest.filter(|anchor| anchor.head.sequence > end) {
+            let (path, line) = last.unzip();
+            damage.add(Fault::End(report.head.sequence, *anchor).at(path.unwrap_or(dir), line));
+        }
+
+        if damage.faults.is_empty() { Ok(report) } else { Err(Damage { rest: Box::new(report), ..damage }) }
     }
 
     /// Checks that a valid line continues the chain. In any case, the chain continues from it.

@@ -10,11 +10,13 @@
 //! | `rollout` | the command of the Helm chart's Jobs |
 //! | `workload` | reads the Kubernetes objects that both of those see |
 //! | `file` | the cluster file that they all read, and `form -f` and `apply -f` |
+//! | `audit` | the command of that name, apart from how each platform reaches a trail |
 //! | `members` | add, remove, move and drain single nodes |
 //! | `status`, `backup`, `history`, `logins` | the commands of those names |
 //! | `keys` | `keys` and `rotate-key`, for a region's encryption seeds |
 //! | `wait` | the deadline of a command that retries |
 
+mod audit;
 mod availability;
 mod backup;
 mod file;
@@ -48,6 +50,7 @@ use pi_client::admin::{Member, SetQuotaRequest};
 use pi_client::settings::Side;
 use pi_types::{RegionName, TenantId};
 
+use self::audit::AuditArgs;
 use self::file::ClusterFile;
 use self::file::form::Forming;
 use self::history::ClusterHistoryArgs;
@@ -117,6 +120,18 @@ pub(crate) enum ClusterCommand {
     ///
     /// It reaches the servers as `pi cluster deploy` does.
     Restore(RestoreArgs),
+    /// Print and verify the audit trails of present and earlier nodes
+    ///
+    /// It prints each record as a line of JSON, one trail after the other, and the result of each
+    /// verification on standard error. It also reads what removed nodes and restores have left:
+    /// their directories on the file's machines, or their volumes in Kubernetes, which a temporary
+    /// pod mounts read-only. It changes no trail, and works while the regions are down.
+    ///
+    /// The exit code is 4 if a trail fails verification, and 1 or 3 if one could not be read. It is
+    /// 6 if there are only warnings of missing records, as for a removed node whose disk is gone.
+    ///
+    /// It reaches the servers as `pi cluster deploy` does, and needs no credential of Pi.
+    Audit(AuditArgs),
     /// Form the new regions of a cluster file
     ///
     /// Run this command once, after `pi cluster deploy`. It waits for the gateway and the nodes,
@@ -351,6 +366,7 @@ pub(crate) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         ClusterCommand::Deploy(args) => deploy(&args, cx).await,
         ClusterCommand::Restart(args) => machines::restart::run(&args, cx).await,
         ClusterCommand::Restore(args) => restore(&args, cx).await,
+        ClusterCommand::Audit(args) => audit(&args, cx).await,
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
             file::form::run(&ClusterFile::load(&path, wait, cx)?, forming, tenant, cx).await
@@ -425,6 +441,15 @@ async fn restore(args: &RestoreArgs, cx: &Context) -> Result {
         kubernetes::restore::run(file, args, cx).await.map_err(kubernetes::explain_policy)
     } else {
         machines::restore::run(file, args, cx).await
+    }
+}
+
+async fn audit(args: &AuditArgs, cx: &Context) -> Result {
+    let file = &args.load(cx)?;
+    if file.cluster.is_in_kubernetes() {
+        kubernetes::audit::run(file, args, cx).await
+    } else {
+        machines::audit::run(file, args, cx).await
     }
 }
 

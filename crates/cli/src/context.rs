@@ -216,6 +216,11 @@ impl Context {
         Ok(Some(path))
     }
 
+    /// Whether [`Context::check_output`] would fail, so that further output is pointless.
+    pub(crate) fn has_output_failed(&self) -> bool {
+        self.streams.borrow().out_error.is_some()
+    }
+
     /// Fails if a write to standard output has failed since the last check.
     pub(crate) fn check_output(&self) -> Result {
         self.streams.borrow_mut().out_error.take().map_or(Ok(()), |cause| Err(Cause::Output(cause).into()))

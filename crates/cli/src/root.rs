@@ -32,9 +32,9 @@ Exit codes:
   1  error; nothing was changed
   2  invalid usage
   3  partial success: the command failed for some regions or objects
-  4  `pi cluster status` found a failure alarm
+  4  `pi cluster status` found a failure alarm, or `audit` a damaged trail
   5  outcome unknown; the error message shows how to complete the change
-  6  `pi cluster status` found only warnings
+  6  `pi cluster status` or `audit` found only warnings
   7  `pi diff`, `pi secret compare` or `pi secret outdated` found differences";
 
 /// Manage registry pull secrets and pods in the regions of a Pi cluster

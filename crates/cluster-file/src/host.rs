@@ -16,6 +16,11 @@ const LABEL_BYTES_MAX: usize = 63;
 pub struct Host(String);
 
 impl Host {
+    /// The host of a `host:port`.
+    pub fn of_address(address: &str) -> Option<Self> {
+        address.rsplit_once(':')?.0.parse().ok()
+    }
+
     /// The name or address as text. An IPv6 address has no brackets.
     pub fn as_str(&self) -> &str {
         &self.0

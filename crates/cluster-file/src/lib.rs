@@ -30,6 +30,7 @@ pub mod settings;
 pub mod stages;
 #[cfg(test)]
 mod tests;
+pub mod trails;
 mod written;
 
 use std::collections::{BTreeMap, BTreeSet};

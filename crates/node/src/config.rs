@@ -27,7 +27,7 @@ use tokio::sync::watch;
 
 pub use self::identity::Identity;
 use crate::address;
-pub use crate::audit::config::{Config as Audit, make_key as make_audit_key};
+pub use crate::audit::config::{Config as Audit, make_key as make_audit_key, read_key as read_audit_key};
 pub use crate::core::issuers::check_changed_files;
 pub use crate::core::issuers::config::Issuer;
 pub use crate::operations::backup::schedule::Config as Backup;

@@ -80,7 +80,7 @@ enum Command {
     /// Runs in the pods of the Helm chart.
     #[command(subcommand)]
     Pod(Pod),
-    /// Prints what `pi cluster deploy` and `pi cluster restore` need to know, as JSON.
+    /// Prints what `pi cluster deploy`, `restore` and `audit` need to know, as JSON.
     #[command(subcommand, hide = true)]
     Describe(Describe),
 }

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `setup/` | `generate` and `install`: from a cluster file to each machine's files |
 //! | `backup/` | verifies backups, and starts a region from one or from a surviving node |
+//! | `trails/` | finds, prints and checks audit trails for `pi cluster audit` |
 //! | `cli/` | the command line, with the offline commands |
 //!
 //! `docs/adr/0022` explains when `install` formats a directory, and `docs/adr/0014` why a restored
@@ -16,3 +17,4 @@
 mod backup;
 pub mod cli;
 mod setup;
+mod trails;

@@ -129,6 +129,12 @@ impl Marker {
         }
     }
 
+    /// The marker of a directory whose owner is unknown. `None` if it has no valid one.
+    pub fn find(data_dir: &Path) -> Option<Marker> {
+        let text = crate::files::read_small(&Layout::of(data_dir).marker).ok()?;
+        Self::parse(serde_json::from_slice(&text).ok()?).ok()
+    }
+
     fn parse(json: MarkerJson) -> Result<Marker, String> {
         fn field<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> {
             text.parse().map_err(|error| format!("{name}: {error}"))

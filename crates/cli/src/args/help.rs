@@ -27,7 +27,7 @@ const GROUPS: [Section; 4] = [
 
 /// The sections of `pi cluster --help`.
 const CLUSTER_TASKS: [Section; 5] = [
-    ("Commands for setting up and checking regions", &["status", "deploy", "form", "apply"]),
+    ("Commands for setting up and checking regions", &["status", "deploy", "form", "apply", "audit"]),
     ("Commands for tenants", &["set-quota", "history", "logins"]),
     ("Commands for backups and keys", &["backup", "restore", "keys", "rotate-key"]),
     ("Commands for restarts and upgrades", &["restart", "drain", "undrain", "transfer-leader", "upgrade"]),

@@ -6,7 +6,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `deploy`, `restore` | the commands of those names |
+//! | `deploy`, `restore`, `audit` | the commands of those names |
 //! | `place` | choose a region's Kubernetes cluster, and log in |
 //! | `release` | one region's release: what its namespace has, and who applies the chart |
 //! | `checks`, `keys`, `losses` | what the commands refuse before they change anything |
@@ -25,6 +25,7 @@
 //! - No key reaches a command line, Helm or the output.
 
 mod admission;
+pub(crate) mod audit;
 mod backups;
 mod causes;
 mod chart;

@@ -6,7 +6,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `deploy`, `restart`, `restore` | the commands of those names |
+//! | `deploy`, `restart`, `restore`, `audit` | the commands of those names |
 //! | `plan` | what `deploy` will change |
 //! | `installer`, `accepted` | install the files, and check that the servers have loaded them |
 //! | `gateways` | change gateways one at a time, and check each as a client would |
@@ -14,6 +14,7 @@
 //! | `ssh`, `dial`, `pi_region` | run a command, reach a port, and ask a machine about its node |
 
 mod accepted;
+pub(crate) mod audit;
 pub(crate) mod deploy;
 mod dial;
 mod gateways;

@@ -14,7 +14,7 @@ use crate::runner::Done;
 use crate::session::{Completion, Region};
 
 /// The note after a node has left its region.
-pub(super) const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
+const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
      its data directory, save its audit trail (`audit/`): no other node has these records";
 
 /// Bootstraps the region's Raft group with its initial members.

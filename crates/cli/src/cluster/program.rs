@@ -15,7 +15,7 @@ use std::time::Duration;
 use pi_types::terminal::shell_word;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::process::{ChildStdin, Command};
+use tokio::process::{ChildStdin, ChildStdout, Command};
 
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -136,6 +136,19 @@ async fn show_while_running<T>(unshown: &RefCell<Vec<u8>>, cx: &Context) -> T {
 pub(super) async fn output(
     command: &mut Command,
     input: impl AsyncRead + Unpin,
+    on_stderr: impl FnMut(&[u8]),
+) -> io::Result<Output> {
+    let mut stdout = Vec::new();
+    let collect = async |mut pipe: ChildStdout| pipe.read_to_end(&mut stdout).await.map(drop);
+    let output = stream(command, input, collect, on_stderr).await?;
+    Ok(Output { stdout, ..output })
+}
+
+/// Like [`output`], but `read` takes the standard output. If `read` fails, the program is stopped.
+pub(super) async fn stream(
+    command: &mut Command,
+    input: impl AsyncRead + Unpin,
+    read: impl AsyncFnOnce(ChildStdout) -> io::Result<()>,
     mut on_stderr: impl FnMut(&[u8]),
 ) -> io::Result<Output> {
     let mut child = command.spawn()?;
@@ -143,21 +156,15 @@ pub(super) async fn output(
     let (stdin, stdout_pipe) = (child.stdin.take(), child.stdout.take());
 
     // `finish` limits the standard output to the size of a credential, so it is read here.
-    let read_stdout = async {
-        let mut stdout = Vec::new();
-        if let Some(mut pipe) = stdout_pipe {
-            pipe.read_to_end(&mut stdout).await?;
-        }
-        Ok(stdout)
-    };
+    let read_stdout = async { if let Some(pipe) = stdout_pipe { read(pipe).await } else { Ok(()) } };
     let finished = pin!(async {
         let mut stderr = Vec::new();
         let exit = pi_runtime::program::finish(child, |piece| {
             on_stderr(piece);
             stderr.extend_from_slice(piece);
         });
-        let ((status, _), stdout) = tokio::try_join!(exit, read_stdout)?;
-        Ok(Output { status, stdout, stderr })
+        let ((status, _), ()) = tokio::try_join!(exit, read_stdout)?;
+        Ok(Output { status, stdout: Vec::new(), stderr })
     });
 
     // Declared last, so that the program's pipes are still open while it stops.

@@ -15,7 +15,7 @@ const CONFIG_EDITS: &str =
 
 /// Besides [`READS`], the command lines without such a setting. A cluster file names its own
 /// cluster and regions, and the other commands change no region.
-const UNCHECKED: &str = "cluster deploy, cluster restart, cluster restore, cluster --file, sync, \
+const UNCHECKED: &str = "cluster deploy, cluster restart, cluster restore, cluster audit, cluster --file, sync, \
      create namespace, credential --offline, internal-docs, internal-man";
 
 /// The command lines that act in all regions unless they have `-r`.

@@ -174,7 +174,8 @@ pub fn make_key(path: &Path) -> anyhow::Result<()> {
     files::create_key(path, text.as_bytes()).context("cannot create the key file for audit.names_key")
 }
 
-fn read_key(path: &Path) -> anyhow::Result<NameKey> {
+/// Reads a file that [`make_key`] has written.
+pub fn read_key(path: &Path) -> anyhow::Result<NameKey> {
     let text = files::read_private(path)?;
     let digits = text.trim_ascii();
     let mut key = Zeroizing::new([0; NameKey::BYTES]);

@@ -1,8 +1,6 @@
 //! `pi-region audit`: commands for the audit trail. They never modify a node's data, because its
 //! disk may be evidence.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -13,6 +11,8 @@ use pi_node::parsers::anchors;
 use pi_storage::rocks::RocksStore;
 use pi_types::text::paste_hint;
 use pi_types::{Namespace, SecretName, TenantId};
+
+use crate::trails;
 
 /// What can be done with a trail.
 #[derive(Debug, Subcommand)]
@@ -116,27 +116,7 @@ fn print(config: &Checked) -> anyhow::Result<()> {
         .with_context(|| format!("cannot read the audit trail in {}", dir.display()))?;
     anyhow::ensure!(!segments.is_empty(), "{} contains no audit trail", dir.display());
 
-    let mut out = BufWriter::new(io::stdout().lock());
-    for segment in segments {
-        match copy_records(&segment.path, &mut out) {
-            // Retention has just deleted the file.
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            // The reader, such as `head`, does not want the rest.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
-            copied => copied.with_context(|| format!("cannot print {}", segment.path.display()))?,
-        }
-    }
-    Ok(())
-}
-
-/// Leaves out an incomplete last line, which the node may still be writing.
-fn copy_records(segment: &Path, out: &mut impl Write) -> io::Result<()> {
-    let (mut file, mut line) = (BufReader::new(File::open(segment)?), Vec::new());
-    while file.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-        out.write_all(&line)?;
-        line.clear();
-    }
-    out.flush()
+    trails::print(segments.into_iter().map(|segment| segment.path))
 }
 
 fn verify(config: Option<&Path>, dir: Option<PathBuf>, heads: Option<&Path>) -> anyhow::Result<String> {

@@ -26,6 +26,7 @@ use pi_runtime::{errln, outln};
 use pi_types::phrases::NO_CHANGE_CLAUSE;
 use toml::Table;
 
+pub(crate) use self::set_aside::HEADS_FILE;
 use self::set_aside::{EarlierNode, STAYING};
 use super::bundle::{Bundle, Program, SERIAL_FILE, Server};
 use super::disk::{self, Content, HandOver, Stamp};

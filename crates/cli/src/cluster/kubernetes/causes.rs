@@ -52,22 +52,7 @@ pub(super) fn needs_events(objects: &Objects) -> bool {
 
 /// The causes in the namespace. `warnings` are its events of that type.
 pub(super) fn find(objects: &Objects, warnings: &[Value]) -> Vec<Cause> {
-    let warning = |object: &Value| {
-        // A pod's condition shows whether it still lacks a machine.
-        let lasting = warnings.iter().filter(|it| it["reason"] != "FailedScheduling");
-        let of_object = lasting.filter(|it| it["involvedObject"]["uid"] == object["metadata"]["uid"]);
-        let latest = of_object.max_by_key(|it| text(&it["lastTimestamp"]).max(text(&it["eventTime"])))?;
-        Some(text(&latest["message"]).trim().to_owned())
-    };
-    let cause = |object: &Value, kind, text| {
-        let object = format!("{}/{}", self::text(&object["kind"]).to_lowercase(), name_of(object));
-        Cause { kind, object, text }
-    };
-
-    let mut causes = Vec::from_iter(without_pod(objects).map(|workload| match warning(workload) {
-        Some(refusal) => cause(workload, Kind::Refused, format!("gets no pod: {refusal}")),
-        None => cause(workload, Kind::Pending, "has no pod yet".to_owned()),
-    }));
+    let mut causes = Vec::from_iter(without_pod(objects).map(|workload| of_missing_pod(workload, warnings)));
 
     causes.extend(objects.gateways().and_then(|deployment| {
         let is_failure = |it: &&Value| it["type"] == "ReplicaFailure" && it["status"] == "True";
@@ -79,18 +64,46 @@ pub(super) fn find(objects: &Objects, warnings: &[Value]) -> Vec<Cause> {
     let claims = objects.of_nodes(CLAIM).into_iter();
     let unbound = claims.filter(|(id, claim)| nodes.contains(id) && claim["status"]["phase"] == "Pending");
     causes.extend(unbound.filter_map(|(_, claim)| {
-        Some(cause(claim, Kind::Stuck, format!("gets no volume: {}", warning(claim)?)))
+        Some(cause(claim, Kind::Stuck, format!("gets no volume: {}", warning(claim, warnings)?)))
     }));
 
     causes.extend(pods(objects).filter_map(|pod| {
-        let (kind, text) = match (trouble(pod)?, warning(pod)) {
-            ((Kind::Pending, _), Some(warning)) => (Kind::Stuck, format!("has not started: {warning}")),
-            ((Kind::Refused, text), _) if is_superseded(pod, objects) => (Kind::Unready, text),
-            (trouble, _) => trouble,
-        };
-        Some(cause(pod, kind, text))
+        let cause = of_pod(pod, warnings)?;
+        let is_past = cause.kind == Kind::Refused && is_superseded(pod, objects);
+        Some(if is_past { Cause { kind: Kind::Unready, ..cause } } else { cause })
     }));
     causes
+}
+
+/// Why a StatefulSet or a Job has no pod.
+pub(super) fn of_missing_pod(workload: &Value, warnings: &[Value]) -> Cause {
+    match warning(workload, warnings) {
+        Some(refusal) => cause(workload, Kind::Refused, format!("gets no pod: {refusal}")),
+        None => cause(workload, Kind::Pending, "has no pod yet".to_owned()),
+    }
+}
+
+/// Why a pod is not ready. `None` if it is, or if it has succeeded.
+pub(super) fn of_pod(pod: &Value, warnings: &[Value]) -> Option<Cause> {
+    let (kind, text) = match (trouble(pod)?, warning(pod, warnings)) {
+        ((Kind::Pending, _), Some(warning)) => (Kind::Stuck, format!("has not started: {warning}")),
+        (trouble, _) => trouble,
+    };
+    Some(cause(pod, kind, text))
+}
+
+fn cause(object: &Value, kind: Kind, text: String) -> Cause {
+    let object = format!("{}/{}", self::text(&object["kind"]).to_lowercase(), name_of(object));
+    Cause { kind, object, text }
+}
+
+/// The message of an object's latest warning.
+fn warning(object: &Value, warnings: &[Value]) -> Option<String> {
+    // A pod's condition shows whether it still lacks a machine.
+    let lasting = warnings.iter().filter(|it| it["reason"] != "FailedScheduling");
+    let of_object = lasting.filter(|it| it["involvedObject"]["uid"] == object["metadata"]["uid"]);
+    let latest = of_object.max_by_key(|it| text(&it["lastTimestamp"]).max(text(&it["eventTime"])))?;
+    Some(text(&latest["message"]).trim().to_owned())
 }
 
 /// The pods of the chart's servers and Jobs.
@@ -133,7 +146,7 @@ pub(super) fn is_stuck(pod: &Value) -> bool {
     stays_pending || is_terminating(pod) || matches!(trouble(pod), Some((Kind::Stuck, _)))
 }
 
-/// Why a pod is not ready. `None` if it is, or if it has succeeded.
+/// What the status of a pod shows of [`of_pod`].
 fn trouble(pod: &Value) -> Option<(Kind, String)> {
     let status = &pod["status"];
     if is_terminating(pod) {

@@ -11,6 +11,16 @@ pub(super) async fn until_interrupted<T>(
     work: impl Future<Output = Result<T>>,
     clean_up: impl AsyncFnOnce() -> Failure,
 ) -> Result<T> {
+    let abandoned = "interrupted again, so the chart's hook may still act, and stop nodes. To finish, run the same command again";
+    until_interrupted_or(work, clean_up, abandoned).await
+}
+
+/// Like [`until_interrupted`], with the error for a second Ctrl-C.
+pub(super) async fn until_interrupted_or<T>(
+    work: impl Future<Output = Result<T>>,
+    clean_up: impl AsyncFnOnce() -> Failure,
+    abandoned: &str,
+) -> Result<T> {
     let listen =
         |kind| signal(kind).map_err(|cause| Failure::local(format!("cannot handle signals: {cause}")));
     let mut interrupt = listen(SignalKind::interrupt())?;
@@ -26,9 +36,7 @@ pub(super) async fn until_interrupted<T>(
     }
     Err(tokio::select! {
         failure = clean_up() => failure,
-        _ = interrupt.recv() => Failure::local(
-            "interrupted again, so the chart's hook may still act, and stop nodes. To finish, run the same command again",
-        ),
+        _ = interrupt.recv() => Failure::local(abandoned),
     })
 }
 

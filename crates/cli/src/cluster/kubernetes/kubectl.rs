@@ -138,9 +138,15 @@ impl Kubectl {
         input: Stdio,
         limit: Duration,
     ) -> Result<Printed> {
+        program::run(&mut self.pi_region_command(pod, words, input), limit, &self.cx).await
+    }
+
+    /// The call of [`Self::pi_region`], for output that is too large to collect.
+    pub(super) fn pi_region_command(&self, pod: &Value, words: &[&str], input: Stdio) -> Command {
         let container = if is_held(&pod["spec"]) { "held" } else { "node" };
         let mut exec = self.command(&["exec", "--stdin", name_of(pod), "-c", container, "--", "pi-region"]);
-        program::run(exec.args(words).stdin(input), limit, &self.cx).await
+        exec.args(words).stdin(input);
+        exec
     }
 
     /// Whether a `command` of the pod's `pi-region` lacks `--json`. The command itself cannot be

@@ -389,8 +389,9 @@ impl Restore<'_> {
         let ids = Vec::from_iter(old.map(|id| id.to_string())).join(",");
         if !ids.is_empty() {
             tasks.push(format!(
-                "When you need neither the old nodes' data nor their audit trails, delete their volumes, which keep \
-                 even purged payloads: {}",
+                "Only the old nodes' volumes have their audit trails, which `pi cluster audit -f {path} -r {name}` \
+                 prints. When you have saved those, and do not need the old data, delete the volumes, which keep even \
+                 purged payloads: {}",
                 kubectl.advice(&format!("delete pvc,secret -l 'secrets.pi/node in ({ids})'"))
             ));
         }

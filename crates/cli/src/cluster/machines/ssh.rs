@@ -67,6 +67,8 @@ const PROXY_FAILED: &str = "UNKNOWN port 65535";
 /// The systemd units of the servers. `NODE` is also the name of the node's program and user.
 pub(super) const NODE: &str = "pi-region";
 pub(super) const GATEWAY: &str = "pi-gateway";
+/// Runs the node's program as the node's user.
+pub(super) const AS_NODE: &[&str] = &["runuser", "-u", NODE, "--", NODE];
 
 /// A machine of the cluster.
 #[derive(Clone, Copy)]
@@ -92,6 +94,11 @@ impl Machine<'_> {
     /// The call of `ssh` that runs `words` as the login's user, with pipes for all three streams.
     pub(super) async fn command(self, words: &[&str]) -> Command {
         self.command_with(&sharing::options(self.host, self.file).await, words)
+    }
+
+    /// The call of `ssh` that runs `words` as root, for output that is too large to collect.
+    pub(super) async fn root_command(self, words: &[&str]) -> Command {
+        self.command(&[&["sh", "-c", AS_ROOT, "sh"], words].concat()).await
     }
 
     fn command_with(self, options: &[String], words: &[&str]) -> Command {
@@ -319,6 +326,16 @@ pub(super) async fn on_each<'a, T>(
     Outcomes::of(machines, cx, work).await.finish()
 }
 
+/// Does `work` on all machines concurrently, and prints nothing.
+pub(super) async fn ask_each<'a, T>(
+    machines: impl IntoIterator<Item = Machine<'a>>,
+    work: impl AsyncFn(Machine<'a>) -> Result<T>,
+) -> BTreeMap<&'a Host, Result<T>> {
+    let work = &work;
+    let started = machines.into_iter().map(|machine| async move { (machine.host, work(machine).await) });
+    futures::stream::iter(started).buffer_unordered(CONNECTIONS_MAX).collect().await
+}
+
 /// Does the `work` of a check on all machines concurrently, and returns the answers. Each failure
 /// becomes a finding of this `level`.
 pub(super) async fn check_each<'a, T>(
@@ -327,13 +344,8 @@ pub(super) async fn check_each<'a, T>(
     found: &Findings,
     work: impl AsyncFn(Machine<'a>) -> Result<T>,
 ) -> BTreeMap<&'a Host, T> {
-    let work = &work;
-    let started = machines.into_iter().map(|machine| async move { (machine.host, work(machine).await) });
-    let outcomes: BTreeMap<_, _> =
-        futures::stream::iter(started).buffer_unordered(CONNECTIONS_MAX).collect().await;
-
     let mut answers = BTreeMap::new();
-    for (host, outcome) in outcomes {
+    for (host, outcome) in ask_each(machines, work).await {
         match outcome {
             Ok(answer) => _ = answers.insert(host, answer),
             Err(failure) => found.add(level, failure.at(host.as_str())),

@@ -22,7 +22,7 @@ pub(super) const SET_ASIDE_DIR: &str = ".set-aside";
 /// The entries of a data directory that belong to no current node.
 pub(super) const STAYING: [&str; 3] = [SET_ASIDE_DIR, ".before-restore", "lost+found"];
 /// The file with the hashes that `pi-region audit verify --heads` checks the audit trail against.
-const HEADS_FILE: &str = "heads.jsonl";
+pub(crate) const HEADS_FILE: &str = "heads.jsonl";
 
 /// A removed node whose data is still in the data directory.
 pub(super) struct EarlierNode {

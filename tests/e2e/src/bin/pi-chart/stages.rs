@@ -351,17 +351,21 @@ async fn trust_issuers(site: &mut Site<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Earlier stages have removed nodes, and deleted some of their volumes, so the code may be 6.
 async fn read_the_audit_trails(site: &Site<'_>) -> Result<()> {
-    let ids = Vec::from_iter(site.nodes.iter().map(u64::to_string)).join(" ");
-    let audit_on = guide::block("Reach the nodes' trails", "kubectl")?;
-    let audit_on = audit_on.replace("1 2 3", &ids).replace("CONTEXT", "$(kubectl config current-context)");
+    let allow_warnings = |block: String| format!("{{ {} || [ $? = 6 ]; }} 2>&1", block.trim_end());
     site.output("pi --config acme.yaml secret get regcred --reveal").await?;
 
-    site.run(&format!("{audit_on}{}", guide::block("Verify it", "$node verify")?)).await?;
+    let report = site.run(&allow_warnings(guide::block("Verify it", "cluster audit")?)).await?;
+    for id in &site.nodes {
+        ensure!(report.contains(&format!("node {id} of us-central1: whole")), "node {id} is not verified");
+    }
+    let records = site.output(&allow_warnings(guide::block("Search as an operator", "--secret")?)).await?;
+    ensure!(records.contains("access_secret"), "the search finds no read");
 
-    // The guide's loop fails if the last node has no such record.
-    let search = guide::block("Search as an operator", "audit_on")?;
-    site.await_output(&format!("set +e\n{audit_on}{search}true"), "tenant:acme/").await.map(drop)
+    let readers = site.output("kubectl get jobs,pods -n pi -l app=pi-audit -o name").await?;
+    ensure!(readers.trim().is_empty(), "the command has left {readers}");
+    Ok(())
 }
 
 async fn uninstall_and_reinstall(site: &Site<'_>) -> Result<()> {

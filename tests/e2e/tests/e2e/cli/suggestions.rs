@@ -23,6 +23,7 @@ const ONLY_PARSED: &[&str] = &[
     "pi-region",
     "pi cluster add-node",
     "pi cluster apply",
+    "pi cluster audit",
     "pi cluster deploy",
     "pi cluster form",
     "pi cluster history",

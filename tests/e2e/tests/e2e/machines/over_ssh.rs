@@ -1,5 +1,6 @@
-//! `pi cluster deploy`, `restart` and `restore`, with a real `sshd` and real servers.
+//! `pi cluster deploy`, `restart`, `restore` and `audit`, with a real `sshd` and real servers.
 
+mod audit;
 mod failed_calls;
 mod findings;
 mod gateways;

@@ -75,7 +75,7 @@ impl<'a> OldNodes<'a> {
 
     /// The machines that had an old node, and get no new one.
     fn other_hosts(&self) -> BTreeSet<Host> {
-        let hosts = self.nodes.iter().filter_map(|(_, address)| host_of(address));
+        let hosts = self.nodes.iter().filter_map(|(_, address)| Host::of_address(address));
         hosts.filter(|host| self.region.nodes.values().all(|node| node.host != *host)).collect()
     }
 
@@ -104,7 +104,7 @@ impl<'a> OldNodes<'a> {
     ) -> Result<BTreeSet<Host>> {
         let other_hosts = self.other_hosts();
         let look = async |(id, address): &(u64, String)| {
-            let host = host_of(address).filter(|host| other_hosts.contains(host))?;
+            let host = Host::of_address(address).filter(|host| other_hosts.contains(host))?;
             let seen = self.look_at(*id, address, &host, backup, found).await;
             Some((*id, address.clone(), host, seen))
         };
@@ -265,8 +265,4 @@ impl<'a> OldNodes<'a> {
              run `systemctl disable --now pi-region` on those machines, and repeat the command"
         )))
     }
-}
-
-fn host_of(address: &str) -> Option<Host> {
-    address.rsplit_once(':')?.0.parse().ok()
 }

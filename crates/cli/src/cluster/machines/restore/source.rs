@@ -10,15 +10,13 @@ use pi_cluster_file::restore::Backup;
 use pi_cluster_file::{Host, Region};
 
 use super::super::pi_region::NODE_CONFIG;
-use super::super::ssh::{Machine, NODE};
+use super::super::ssh::{AS_NODE, Machine};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::program::Printed;
 use crate::cluster::restore::{self, RESTORE_FACTOR};
 use crate::cluster::{pi_region, sentences};
 use crate::failure::{Failure, Result};
 
-/// Runs `pi-region` as the node's user.
-const AS_NODE: &[&str] = &["runuser", "-u", NODE, "--", NODE];
 /// Restores the backup on standard input, with the installed node as the region's only member.
 const RESTORE: &[&str] = &["restore", "--config", NODE_CONFIG, "--alone", "-"];
 

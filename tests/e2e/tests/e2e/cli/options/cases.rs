@@ -178,6 +178,7 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("cluster rollout", "*"),
     ("cluster apply", "*"),
     // These need machines: see machines.rs.
+    ("cluster audit", "*"),
     ("cluster deploy", "*"),
     ("cluster restart", "*"),
     ("cluster restore", "*"),

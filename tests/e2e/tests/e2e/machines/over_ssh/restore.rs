@@ -104,7 +104,7 @@ async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_mach
     fs::write(&config, fs::read_to_string(&config).unwrap() + "# by hand\n").unwrap();
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await, &["with `--take-over`"]);
 
-    run(&machines, &format!("{CONFIRMED} --take-over"), Exit::Success).await;
+    let first = run(&machines, &format!("{CONFIRMED} --take-over"), Exit::Success).await;
     assert_eq!(node_pids(&machines)[1..], [None, None]);
     assert_eq!(secrets(&alice).await, ["first"]);
 
@@ -116,6 +116,14 @@ async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_mach
         let kept = cluster.root(1).join("var/lib/pi-region/.set-aside").join(node);
         assert!(kept.join("marker.json").exists() && kept.join("db").exists(), "{node}");
     }
+
+    let earlier = "earlier nodes are missing: node 1, node 2, node 3, node 4, node 5, node 6. ";
+    assert_has(&alice.ends(&["secret", "audit", "second"], Exit::Success).await.err, &[earlier]);
+    let (_, advice) = first.split_once("audit -f cluster.toml ").expect(&first);
+    let search = format!("audit {} --secret alice/default/second", advice.split('`').next().unwrap());
+    let printed = run(&machines, &search, Exit::Success).await;
+    assert_has(&printed, &["create_secret"]);
+    assert_eq!(printed.matches(": whole, ").count(), 9, "{printed}");
 }
 
 #[tokio::test]

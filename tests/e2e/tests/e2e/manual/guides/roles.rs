@@ -24,12 +24,11 @@ const PAGES: [&str; 6] =
     [issuers::PAGE, sign_on::PAGE, renewals::PAGE, sync::PAGE, audit::PAGE, credentials::PAGE];
 
 /// The blocks of [`PAGES`] that do not run, and what each needs. `docs/testing.md` lists them too.
-const UNRUN: [(&str, &str); 6] = [
+const UNRUN: [(&str, &str); 5] = [
     ("docs/operating/oidc.md, Key rotation and outages, block 1", "a region of several nodes"),
     ("docs/renewing.md, With systemd, block 1", "systemd"),
     ("docs/renewing.md, If the job fails, block 1", "systemd and a kubelet"),
     ("docs/operating/kubernetes-sync.md, When something fails, block 1", "a kubelet"),
-    ("docs/operating/audit.md, Reach the nodes' trails, block 2", "a kubelet"),
     ("docs/operating/audit.md, Forward it, block 2", "socat"),
 ];
 

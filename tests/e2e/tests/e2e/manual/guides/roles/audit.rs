@@ -6,7 +6,7 @@ use tokio::net::UnixListener;
 
 use super::block::Reader::{Anyone, User};
 use super::block::{blocks, text_of};
-use super::site::{Site, write_executable};
+use super::site::Site;
 
 pub const PAGE: &str = "docs/operating/audit.md";
 
@@ -17,16 +17,15 @@ pub async fn follow(site: &mut Site) {
     verify(site);
 }
 
-/// Defines `audit_on` in the readers' shell, where the guide to credentials uses it too.
 fn reach_the_trails(site: &mut Site) {
-    // The test logs in as root, on machines that have no rules for the real `sudo`.
-    write_executable(&site.machines.cluster.root(0).join("bin/sudo"), "#!/bin/sh\nexec \"$@\"\n");
+    let [print] = blocks(PAGE, "Reach the nodes' trails");
+    assert_eq!(site.follow(&print).matches(": whole, ").count(), 2);
+    assert_has(&site.read("records.jsonl"), &["create_secret", "eu-west1", "us-central1"]);
 
-    let [over_ssh, _] = blocks(PAGE, "Reach the nodes' trails");
-    let hosts = [1, 2].map(|machine| site.machines.cluster.host(machine)).join(" ");
-    let over_ssh = over_ssh.with("10.0.0.1 10.0.0.2 10.0.0.3", &hosts);
-    site.must_run(&Anyone, &over_ssh.step.commands);
-    site.count_as_followed(&over_ssh);
+    let [save, read_again] = blocks(PAGE, "Save a trail");
+    let host = site.machines.cluster.host(1);
+    site.follow(&save.with("--node 2", "--node 1").with("10.0.0.2", &host));
+    assert_eq!(site.follow(&read_again).matches(": whole, ").count(), 3);
 }
 
 fn find_a_reader(site: &mut Site) {
@@ -46,8 +45,7 @@ fn find_a_reader(site: &mut Site) {
 async fn forward(site: &mut Site) {
     let receiver = UnixListener::bind(site.machines.cluster.root(1).join("run/audit-receiver.sock")).unwrap();
 
-    // The second setting saves `verify` a minute of waiting for a head.
-    site.add_to_cluster_file(&format!("{}anchor_every_s = 1\n", text_of(PAGE, "Forward it", "toml")));
+    site.add_to_cluster_file(&text_of(PAGE, "Forward it", "toml"));
     let [deploy, _] = blocks(PAGE, "Forward it");
     site.follow(&deploy);
 
@@ -57,18 +55,7 @@ async fn forward(site: &mut Site) {
     assert_has(&batch, &[r#""seq":"#, r#""region":"us-central1""#]);
 }
 
-/// The region has only one node, which therefore also supplies the heads.
 fn verify(site: &mut Site) {
-    let [verify_chain, verify_copy] = blocks(PAGE, "Verify it");
-    assert_eq!(site.follow(&verify_chain).matches(": whole: ").count(), 2);
-
-    let host = site.machines.cluster.host(1);
-    let anchors_a_later_record = format!("audit_on {host} heads | jq -e '.seq > 1'");
-    site.await_output(&Anyone, &anchors_a_later_record, |printed| printed.contains("true"));
-    let verify_copy = verify_copy.with("10.0.0.1 other=10.0.0.2", &format!("{host} other={host}"));
-    assert_has(&site.follow(&verify_copy), &["match the checkpoint hash"]);
-
-    // The start of a trail is a valid chain, so only the heads show that its end is missing.
-    site.must_run(&Anyone, "sed -i '2,$d' copy/*; pi-region audit verify --dir copy");
-    site.must_fail(&Anyone, verify_copy.step.commands.lines().last().unwrap());
+    let [verify] = blocks(PAGE, "Verify it");
+    assert_eq!(site.follow(&verify).matches(": whole, ").count(), 2);
 }

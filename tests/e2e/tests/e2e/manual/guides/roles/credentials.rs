@@ -144,7 +144,8 @@ fn assert_finds(site: &mut Site, search: &Block, holders: &[&str]) -> String {
     let keys = Vec::from_iter(holders.iter().map(|holder| access_key(site, holder)));
     let key_in = |line| serde_json::from_str::<Value>(line).unwrap()["resource"]["credential"].clone();
     let records = site.follow(search);
-    assert_eq!(Vec::from_iter(records.lines().map(key_in)), [&keys[..]; 2].concat());
+    let records = records.lines().filter(|line| line.starts_with('{'));
+    assert_eq!(Vec::from_iter(records.map(key_in)), [&keys[..]; 2].concat());
     keys.join(" ")
 }
 

@@ -1,0 +1,146 @@
+//! `pi cluster audit` in Kubernetes: asks each running node's pod for its trails, and a [`reader`]
+//! for those on every other volume.
+
+mod reader;
+
+use std::process::Stdio;
+
+use futures::future::join_all;
+use pi_cluster_file::phrases::USAGE_ERROR;
+use pi_cluster_file::trails::Listing;
+use pi_types::RegionName;
+use serde_json::Value;
+
+use self::reader::Readers;
+use super::kubectl::NODE_CONFIG;
+use super::objects::{CLAIM, POD};
+use super::{interrupt, place};
+use crate::cluster::audit::survey::{Place, Survey, old_listing};
+use crate::cluster::audit::{self, AuditArgs};
+use crate::cluster::file::ClusterFile;
+use crate::cluster::options::KubernetesArgs;
+use crate::cluster::pi_region::description;
+use crate::cluster::workload::{is_held, is_ready, is_terminating, name_of, runs_node};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+/// Where the chart's pods and the readers mount a node's volume.
+const VOLUME: &str = "/var/lib";
+
+/// Runs the command.
+pub(crate) async fn run(file: &ClusterFile<'_>, args: &AuditArgs, cx: &Context) -> Result {
+    let mut survey = args.survey_copies(file).await?;
+    let options =
+        KubernetesArgs { kube_context: args.kube_context.clone(), chart: None, helm_args: Vec::new() };
+    let mut regions = Vec::new();
+    for region in file.cluster.regions.values() {
+        match place::connect(file, region, &options, cx).await {
+            Ok(kubectl) => regions.push((region, Readers::new(kubectl, file.wait))),
+            Err(failure) => survey.fail(region.name.as_str(), failure),
+        }
+    }
+
+    let delete_readers = async || {
+        join_all(regions.iter().map(|(_, readers)| readers.delete(cx))).await;
+    };
+    let work = async {
+        for (region, readers) in &regions {
+            if let Err(failure) = ask_region(&region.name, readers, args, &mut survey, cx).await {
+                survey.fail(region.name.as_str(), failure);
+            }
+        }
+        let printed = audit::print(survey, args, cx).await;
+        delete_readers().await;
+        printed
+    };
+    let clean_up = async || {
+        delete_readers().await;
+        Failure::local("interrupted, so the output lacks records")
+    };
+    interrupt::until_interrupted_or(
+        work,
+        clean_up,
+        "interrupted again. The Jobs pi-audit-… end by themselves",
+    )
+    .await
+}
+
+async fn ask_region(
+    region: &RegionName,
+    readers: &Readers,
+    args: &AuditArgs,
+    survey: &mut Survey<'_>,
+    cx: &Context,
+) -> Result {
+    let kubectl = &readers.kubectl;
+    let objects = &kubectl.objects().await?;
+    let mut running = objects.of_nodes(POD);
+    running
+        .retain(|_, pod| !is_terminating(pod) && (runs_node(pod) || is_held(&pod["spec"]) && is_ready(pod)));
+
+    // Mounting a claim that is not bound would create a volume.
+    let mut others = objects.of_nodes(CLAIM);
+    others.retain(|id, claim| {
+        args.wants(*id)
+            && !running.contains_key(id)
+            && claim["status"]["phase"] == "Bound"
+            && !is_terminating(claim)
+    });
+    for claim in others.values() {
+        cx.note(&format!("note: starting a pod that mounts pvc/{} read-only", name_of(claim)));
+    }
+
+    let of_pods = running
+        .values()
+        .map(async |&pod| (format!("pod/{}", name_of(pod)), list_node(readers, pod.clone()).await));
+    let of_volumes = others.iter().map(async |(&id, &claim)| {
+        let listed = async { list_volume(readers, readers.start(id, claim, objects).await?).await };
+        (format!("pvc/{}", name_of(claim)), listed.await)
+    });
+    let (of_pods, of_volumes) = tokio::join!(join_all(of_pods), join_all(of_volumes));
+
+    for (name, answer) in of_pods.into_iter().chain(of_volumes) {
+        // The regions' objects have the same names.
+        let name = format!("{region}/{name}");
+        match answer {
+            Ok(Answer { pod, listing, old_config }) => {
+                let command = async |words: &[&str]| kubectl.pi_region_command(&pod, words, Stdio::null());
+                survey.add(Place { name, old_config }, listing, command).await;
+            }
+            Err(failure) => survey.fail(&name, failure),
+        }
+    }
+    Ok(())
+}
+
+/// What a pod has listed.
+struct Answer {
+    pod: Value,
+    listing: Listing,
+    /// See [`Place::old_config`].
+    old_config: Option<&'static str>,
+}
+
+async fn list_node(Readers { kubectl, wait, .. }: &Readers, pod: Value) -> Result<Answer> {
+    let run = async |words: &[&str]| kubectl.pi_region(&pod, words, Stdio::null(), *wait).await;
+    match run(&["describe", "trails", "--config", NODE_CONFIG, VOLUME]).await {
+        // Rolling upgrade from 0.15.0: its `pi-region` shows only the installed node's trail.
+        Err(failure) if failure.to_string().contains(USAGE_ERROR) => {
+            let heads = run(&["audit", "heads", "--config", NODE_CONFIG]).await;
+            let listing = old_listing(kubectl.describe_node(&pod).await?, heads.ok());
+            Ok(Answer { pod, listing, old_config: Some(NODE_CONFIG) })
+        }
+        listed => Ok(Answer { listing: description(&listed?)?, pod, old_config: None }),
+    }
+}
+
+async fn list_volume(Readers { kubectl, wait, .. }: &Readers, pod: Value) -> Result<Answer> {
+    match kubectl.pi_region(&pod, &["describe", "trails", VOLUME], Stdio::null(), *wait).await {
+        // Rolling upgrade from 0.15.0: its `pi-region` reads no trail without the node's keys.
+        Err(failure) if failure.to_string().contains(USAGE_ERROR) => {
+            Err(Failure::local("the nodes' image is too old to read a volume without its node")
+                .advise(format!("Upgrade the region to {}", env!("CARGO_PKG_VERSION"))))
+        }
+        listed => Ok(Answer { listing: description(&listed?)?, pod, old_config: None }),
+    }
+}
