@@ -82,6 +82,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
 
     // A repeated run finds the objects already changed, so a failed one must name these tasks too.
     let mut tasks = Vec::from_iter(plans.iter().flat_map(Plan::dns_tasks));
+    tasks.extend(plans.iter().flat_map(Plan::trail_tasks));
     tasks.extend(outcome.iter().flatten().cloned());
     if plans.iter().any(|plan| plan.changes_nodes_image() || plan.old_gateway_image().is_some()) {
         tasks.push(format!("When all servers have the new image: {GUIDES}/upgrading.md#finalize-an-upgrade"));
@@ -239,6 +240,20 @@ impl Plan<'_> {
     fn dns_tasks(&self) -> impl Iterator<Item = String> {
         let of_nodes = self.release.node_dns_task().filter(|_| self.changes_nodes());
         self.release.gateway_dns_task().into_iter().chain(of_nodes)
+    }
+
+    /// A task for each node that this run removes.
+    fn trail_tasks(&self) -> Vec<String> {
+        let Release { file, region, objects, .. } = &self.release;
+        let task = |id| {
+            format!(
+                "Only the volume of node {id} has its audit trail. Before you delete that volume, save the trail: \
+                 `pi cluster audit -f {} -r {} --node {id} >node-{id}.jsonl`",
+                file.quoted_path(),
+                region.name
+            )
+        };
+        objects.nodes().intersection(&region.removed).map(task).collect()
     }
 
     fn backup_task(&self) -> Option<String> {
