@@ -18,10 +18,14 @@ use pi_cluster_file::trails::END;
 pub(crate) use self::check::check;
 pub(crate) use self::find::list;
 
-/// Prints the records of a listed trail. Returns the line that must follow them.
-pub(crate) fn print_with_end(trail: &Path) -> Result<String> {
+/// Prints the records of a listed trail and [`END`], and then waits until standard input is closed.
+/// `kubectl exec` can lose the output that is still on its way when the program exits.
+pub(crate) fn print_with_end(trail: &Path) -> Result<()> {
     let files = find::files(trail).with_context(|| format!("cannot read {}", trail.display()))?;
-    print(files).map(|()| END.to_owned())
+    print(files)?;
+    io::stdout().write_all(END.as_bytes())?;
+    io::copy(&mut io::stdin(), &mut io::sink())?;
+    Ok(())
 }
 
 /// Prints the records in these files. A trail can have gigabytes, so it is not collected in memory.

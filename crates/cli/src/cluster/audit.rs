@@ -135,7 +135,7 @@ pub(super) async fn print(mut survey: Survey<'_>, args: &AuditArgs, cx: &Context
         cx.check_output()?;
 
         is_damaged |= matches!(outcome, Ok(Outcome::Damaged));
-        has_gap |= matches!(outcome, Ok(Outcome::PartlySearched));
+        has_gap |= matches!(outcome, Ok(Outcome::Warned));
         tally.record(cx, Some(&label), outcome);
     }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use pi_cluster_file::trails::{Request, Secret, Verdict};
+use pi_cluster_file::trails::{END, Request, Secret, Verdict};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
 use tokio::process::{ChildStdout, Command};
 
@@ -27,8 +27,8 @@ const REPEAT: &str = "The output lacks some of its records, so repeat the comman
 /// The state of a trail that was read to its end.
 pub(super) enum Outcome {
     Whole,
-    /// It is whole, but the search for a secret may have missed records.
-    PartlySearched,
+    /// It is whole, but a warning names records that the output may lack.
+    Warned,
     Damaged,
 }
 
@@ -66,8 +66,10 @@ pub(super) async fn trail(
 /// Runs `source | check`, and prints the output.
 async fn pipe(source: &mut Command, check: &mut Command, wait: Duration, cx: &Context) -> Result<Verdict> {
     let (sender, receiver) = tokio::io::duplex(BUFFER_BYTES);
+    let (keeps_running, input) = tokio::io::duplex(1);
+    let read_source = async |out| send(out, sender, keeps_running, wait).await;
     let (sent, checked) = tokio::join!(
-        program::stream(source, tokio::io::empty(), async |out| send(out, sender, wait).await, |_| {}),
+        program::stream(source.stdin(Stdio::piped()), input, read_source, |_| {}),
         program::stream(check, receiver, async |out| print(out, cx).await, |_| {}),
     );
 
@@ -87,15 +89,29 @@ fn succeeded(ended: io::Result<Output>) -> Result<Printed> {
     }
 }
 
-async fn send(mut out: ChildStdout, mut sender: DuplexStream, wait: Duration) -> io::Result<()> {
+/// Passes the source's output on. Dropping `keeps_running` closes the source's input, which lets it
+/// exit. That happens only when [`END`] has arrived.
+async fn send(
+    mut out: ChildStdout,
+    mut sender: DuplexStream,
+    keeps_running: DuplexStream,
+    wait: Duration,
+) -> io::Result<()> {
     let stalled =
         |_| io::Error::other(format!("no record has arrived for {} s, the limit of --wait", wait.as_secs()));
-    let mut buffer = vec![0; BUFFER_BYTES];
+    let (mut buffer, mut tail, mut keeps_running) = (vec![0; BUFFER_BYTES], Vec::new(), Some(keeps_running));
     loop {
-        match tokio::time::timeout(wait, out.read(&mut buffer)).await.map_err(stalled)?? {
-            0 => return Ok(()),
-            count => sender.write_all(&buffer[..count]).await?,
+        let count = tokio::time::timeout(wait, out.read(&mut buffer)).await.map_err(stalled)??;
+        if count == 0 {
+            return Ok(());
         }
+
+        tail.extend_from_slice(&buffer[count.saturating_sub(END.len())..count]);
+        tail.drain(..tail.len().saturating_sub(END.len()));
+        if tail == END.as_bytes() {
+            drop(keeps_running.take());
+        }
+        sender.write_all(&buffer[..count]).await?;
     }
 }
 
@@ -152,7 +168,6 @@ fn report(found: &Found, request: &Request, verdict: Verdict, cx: &Context) -> O
             "{label}: records of the secret may be missing, because the node has hashed names with another key than \
              the one in `keys` (/usr/share/doc/pi-secrets/operating/audit.md#search-as-an-operator)"
         ));
-        return Outcome::PartlySearched;
     }
-    Outcome::Whole
+    if has_other_key || found.place.old_config.is_some() { Outcome::Warned } else { Outcome::Whole }
 }

@@ -71,7 +71,7 @@ async fn the_trails_of_removed_nodes_are_printed_and_verified_and_each_gap_has_a
     drop(down);
 
     // Like `kubectl exec`, this login loses the end of a trail, and exits with 0.
-    let cut = r#"echo Welcome; case $SSH_ORIGINAL_COMMAND in *records*) SSH_ORIGINAL_COMMAND+=" | sed '\$d'" ;; esac"#;
+    let cut = r#"echo Welcome; case $SSH_ORIGINAL_COMMAND in *records*) SSH_ORIGINAL_COMMAND+=" </dev/null | sed '\$d'" ;; esac"#;
     let cutting = machines.inject(1, Fault::Profile(cut));
     assert_has(&audit(&machines, copy, Exit::Partial).await.err, &["broke before the trail's end"]);
     drop(cutting);
