@@ -11,7 +11,7 @@ use pi_client::admin::credential::Grant;
 use pi_client::admin::{Credential, GetCallerRequest};
 use pi_types::{RegionName, TenantId};
 
-use super::{fetch, full_name, label, list, roles_of};
+use super::{by_key, fetch, full_name, label, list, roles_of};
 use crate::session::{Region, Session, fanout};
 
 /// The credentials that a command has disabled or deleted, by the region that confirmed it.
@@ -31,7 +31,7 @@ pub(super) async fn warn(revoked: &Revoked, session: &Session) {
 
     let own_key = own_key(revoked, session).await;
     let is_own = |record: &Credential| Some(&record.access_key_id) == own_key.as_ref();
-    let known = Vec::from_iter(records.iter().chain(revoked.values().flatten()));
+    let known = by_key(records.iter().chain(revoked.values().flatten()));
     let lines: String = created.iter().map(|it| line(it, &known, is_own(it))).collect();
 
     let others = Vec::from_iter(created.iter().filter(|it| !is_own(it)).map(|it| it.access_key_id.as_str()));
@@ -114,8 +114,8 @@ async fn own_key(revoked: &Revoked, session: &Session) -> Option<String> {
 }
 
 /// Describes a created credential. `known` has the record of its creator.
-fn line(created: &Credential, known: &[&Credential], is_own: bool) -> String {
-    let creator = known.iter().find(|it| it.access_key_id == created.creator_access_key_id);
+fn line(created: &Credential, known: &BTreeMap<&str, &Credential>, is_own: bool) -> String {
+    let creator = known.get(created.creator_access_key_id.as_str());
     let creator = creator.map_or(created.creator_access_key_id.clone(), |it| full_name(it));
     let remark = if is_own { ". It is your own, so replace it before you disable it" } else { "" };
     format!("\n  {}, created by {creator}{remark}", label(created))

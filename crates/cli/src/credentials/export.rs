@@ -12,7 +12,7 @@ pub(super) async fn run(name: &CredentialName, cx: &Context) -> Result {
     let mut session = open(cx.global.region.clone(), cx).await?;
     keep_own_regions(&mut session, cx).await;
     let answers = names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session).await?.answers;
-    let stored = names::only(name, &answers, &session)?;
+    let stored = names::Directory::new(&answers).only(name, &session)?;
 
     let grant = grant_of(stored).filter(|grant| grant.binding().is_some());
     let (Some(grant), Ok(principal), Ok(access_key)) =

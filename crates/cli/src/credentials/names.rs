@@ -11,9 +11,9 @@ use pi_client::admin::Credential;
 use pi_types::{Namespace, PrincipalName, RegionName, TenantId};
 
 use super::fetch::{only_tenant, stored};
-use super::full_name;
 use super::list::{grant, roles, user};
 use super::restrictions::login;
+use super::{by_key, full_name};
 use crate::failure::{Cause, Failure, Result, Tally};
 use crate::session::{Region, Session};
 
@@ -105,10 +105,11 @@ pub(crate) async fn resolve(
         || names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
     let lookup = if needs_lookup { look_up(names, unanswered, session).await? } else { Lookup::default() };
 
+    let directory = Directory::new(&lookup.answers);
     let find = |name: &CredentialName| match name {
         CredentialName::AccessKey(key) => Ok(Resolved { key: *key, label: key.to_string() }),
         _ => {
-            let credential = only(name, &lookup.answers, session)?;
+            let credential = directory.only(name, session)?;
             let invalid = |why| Failure::local(format!("the region returned an invalid access key: {why}"));
             Ok(Resolved {
                 key: credential.access_key_id.parse().map_err(invalid)?,
@@ -152,37 +153,53 @@ pub(crate) async fn look_up(
         .advise(format!("Use the access key, or select the other regions: -r {}", session.targets.join(","))))
 }
 
-/// The one credential that `name` means, as the first region that has it stores it.
-pub(crate) fn only<'a>(
-    name: &CredentialName,
-    answers: &'a Answers,
-    session: &Session,
-) -> Result<&'a Credential> {
-    let all = answers.iter().rev().flat_map(|(_, credentials)| credentials);
-    let by_key: BTreeMap<&str, &Credential> =
-        all.filter(|it| is_named(it, name)).map(|it| (it.access_key_id.as_str(), it)).collect();
+/// The records of some regions under their access keys and under their principals, so that a
+/// command with many names does not scan all records for each.
+pub(crate) struct Directory<'a>(BTreeMap<&'a str, Vec<&'a Credential>>);
 
-    match Vec::from_iter(by_key.into_values()).as_slice() {
-        [only] => Ok(only),
-        [] => {
-            Err(Failure::local(format!("credential \"{name}\" not found in {}", session.targets.join(", ")))
-                .advise("To list all credentials: `pi credential list`"))
+impl<'a> Directory<'a> {
+    pub(crate) fn new(answers: &'a Answers) -> Self {
+        let mut records = BTreeMap::<&str, Vec<_>>::new();
+        for record in answers.iter().flat_map(|(_, records)| records) {
+            records.entry(&record.access_key_id).or_default().push(record);
+            records.entry(&record.principal).or_default().push(record);
         }
-        several => {
-            let line = |it: &&Credential| {
-                format!("\n  {}   {}   {}   {}", it.access_key_id, grant(it), roles(it).join(","), login(it))
-            };
-            let lines: String = several.iter().take(CANDIDATES_MAX).map(line).collect();
-            let cause = format!("{} credentials are named \"{name}\"", several.len());
-            Err(Failure::local(cause).advise(format!(
-                "Use an access key, or TENANT:NAME if the tenants differ. To compare them: `pi credential \
-                 list`{lines}"
-            )))
+        Self(records)
+    }
+
+    /// The one credential that `name` means, as the first region that has it stores it.
+    pub(crate) fn only(&self, name: &CredentialName, session: &Session) -> Result<&'a Credential> {
+        let entry = match name {
+            CredentialName::AccessKey(key) => key.as_str(),
+            CredentialName::InTenant(name) => name.principal().as_str(),
+            CredentialName::Anywhere(name) => name.as_str(),
+        };
+        let named = self.0.get(entry).into_iter().flatten().copied().filter(|it| is_named(it, name));
+
+        match Vec::from_iter(by_key(named).into_values()).as_slice() {
+            [only] => Ok(only),
+            [] => {
+                let cause = format!("credential \"{name}\" not found in {}", session.targets.join(", "));
+                Err(Failure::local(cause).advise("To list all credentials: `pi credential list`"))
+            }
+            several => Err(ambiguous(name, several)),
         }
     }
 }
 
-pub(crate) fn is_named(credential: &Credential, name: &CredentialName) -> bool {
+fn ambiguous(name: &CredentialName, several: &[&Credential]) -> Failure {
+    let line = |it: &&Credential| {
+        format!("\n  {}   {}   {}   {}", it.access_key_id, grant(it), roles(it).join(","), login(it))
+    };
+    let lines: String = several.iter().take(CANDIDATES_MAX).map(line).collect();
+    let cause = format!("{} credentials are named \"{name}\"", several.len());
+    Failure::local(cause).advise(format!(
+        "Use an access key, or TENANT:NAME if the tenants differ. To compare them: `pi credential \
+         list`{lines}"
+    ))
+}
+
+fn is_named(credential: &Credential, name: &CredentialName) -> bool {
     match name {
         CredentialName::AccessKey(key) => credential.access_key_id == key.as_str(),
         CredentialName::Anywhere(name) => credential.principal == name.as_str(),
