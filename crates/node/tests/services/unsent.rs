@@ -166,3 +166,34 @@ async fn an_unread_watch_reads_only_a_few_objects_ahead() {
         watch.message().await.unwrap().unwrap();
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn unread_watches_share_a_budget_and_stop_no_other() {
+    const SECRETS: usize = 8;
+    let node = with_large_secrets(SECRETS).await;
+    let gateway = Stalled::connect(&node).await;
+
+    // Each watch has 32 KiB unsent, so the 2,560 of 40 tenants exceed the budget of 64 MiB.
+    let mut unread = Vec::new();
+    for owner in (0..40).map(|number| format!("t{number}")) {
+        for number in 0..SECRETS {
+            let annotations = map(&[("note", &".".repeat(4_000))]);
+            let request = CreateRequest { annotations, ..create_request(&format!("s{number}")) };
+            node.secrets().create(tenant(&owner, request)).await.unwrap();
+        }
+        for _ in 0..64 {
+            let request = tenant(&owner, watch_request().encode_to_vec().into());
+            unread.push(gateway.ask("/pi.secrets.v1.Secrets/Watch", request).await.unwrap());
+        }
+    }
+
+    let mut read = node.watch(watch_request()).await.unwrap();
+    for _ in 0..SECRETS {
+        next_message(&mut read).await.secret.unwrap();
+    }
+
+    // The oldest watch has only the message that was already being written.
+    unread[0].message().await.unwrap();
+    assert_refused(unread[0].message().await.map(drop), Code::Unavailable, "OVERLOADED");
+}
