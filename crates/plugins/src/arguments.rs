@@ -1,8 +1,10 @@
-//! Parses a plugin's command line. It is done by hand to keep startup fast, because a plugin is
-//! started for every pull.
+//! Parses a plugin's command line. It uses `lexopt` instead of clap to keep startup fast, because a
+//! plugin is started for every pull.
 
 use std::path::PathBuf;
 
+use lexopt::Arg::{Long, Short, Value};
+use lexopt::ValueExt as _;
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{ConfigFile, config};
 use pi_runtime::misplaced::check_path;
@@ -30,30 +32,36 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     /// Accepts `--option VALUE` and `--option=VALUE`.
-    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, Fault> {
-        let mut parsed = Self::default();
-        while let Some(arg) = args.next() {
-            let (name, attached) = match arg.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => (arg.as_str(), None),
-            };
-            let value = || {
-                let value = attached.or_else(|| args.next());
-                value.ok_or_else(|| Fault::other(format!("{name} needs a value: {name}=VALUE")))
-            };
-            let options = &mut parsed.options;
-            match name {
-                "--config" => parsed.config = Some(PathBuf::from(value()?)),
-                "--context" => options.context = Some(value()?),
-                "--region" => options.region.extend(value()?.split(',').map(str::to_owned)),
-                "--namespace" => options.namespace = Some(value()?),
-                "--secret" => options.pull_secrets = Some(value()?),
-                "--cache" => parsed.cache = Some(value()?),
-                "--help" | "--version" => parsed.words.push(arg),
-                _ if name.starts_with('-') => {
-                    return Err(Fault::other(format!("unknown option {name}; see --help")));
+    pub(crate) fn parse(args: impl Iterator<Item = String>) -> Result<Self, Fault> {
+        Self::read(lexopt::Parser::from_args(args)).map_err(|error| {
+            // lexopt's own messages would quote a value, which may be a key.
+            Fault::other(match error {
+                lexopt::Error::MissingValue { option: Some(name) } => {
+                    format!("{name} needs a value: {name}=VALUE")
                 }
-                _ => parsed.words.push(arg),
+                lexopt::Error::UnexpectedOption(name) => format!("unknown option {name}; see --help"),
+                lexopt::Error::UnexpectedValue { option, .. } => format!("{option} takes no value"),
+                _ => "invalid arguments; see --help".to_owned(),
+            })
+        })
+    }
+
+    fn read(mut parser: lexopt::Parser) -> Result<Self, lexopt::Error> {
+        let mut parsed = Self::default();
+        while let Some(arg) = parser.next()? {
+            let options = &mut parsed.options;
+            match arg {
+                Long("config") => parsed.config = Some(parser.value()?.into()),
+                Long("context") => options.context = Some(parser.value()?.string()?),
+                Long("region") => {
+                    options.region.extend(parser.value()?.string()?.split(',').map(str::to_owned))
+                }
+                Long("namespace") => options.namespace = Some(parser.value()?.string()?),
+                Long("secret") => options.pull_secrets = Some(parser.value()?.string()?),
+                Long("cache") => parsed.cache = Some(parser.value()?.string()?),
+                Long(name @ ("help" | "version")) => parsed.words.push(format!("--{name}")),
+                Value(word) => parsed.words.push(word.string()?),
+                Long(_) | Short(_) => return Err(arg.unexpected()),
             }
         }
         Ok(parsed)
@@ -133,5 +141,6 @@ mod tests {
         assert_eq!(parsed("--region=a,b --region c").unwrap().options.region, ["a", "b", "c"]);
         assert_eq!(parsed("--region").unwrap_err().text(), "--region needs a value: --region=VALUE");
         assert!(parsed("--secrets=a").unwrap_err().text().starts_with("unknown option --secrets; "));
+        assert_eq!(parsed("--help=canary").unwrap_err().text(), "--help takes no value");
     }
 }
