@@ -460,7 +460,7 @@ pub fn is_key_file(text: &str) -> bool {
     }
     // The substring check avoids parsing an ordinary configuration twice on every run.
     text.contains(KIND)
-        && serde_saphyr::from_str::<Kind>(text).map_or_else(|_| has_kind_line(text), |file| file.kind == KIND)
+        && read_yaml::<Kind>(text).map_or_else(|_| has_kind_line(text), |file| file.kind == KIND)
 }
 
 /// Recognizes a credential file that is not valid YAML.

@@ -41,7 +41,7 @@ const SECTIONS: [&Section; 4] = [&TOP, &entries::CLUSTER, &entries::CONTEXT, &en
 #[non_exhaustive]
 pub struct Config {
     /// Always `v1`.
-    #[serde(rename = "apiVersion")]
+    #[serde(rename = "apiVersion", deserialize_with = "null_is_empty")]
     pub api_version: String,
     /// Connection settings for each cluster.
     #[serde(deserialize_with = "null_is_empty")]
@@ -50,11 +50,13 @@ pub struct Config {
     #[serde(deserialize_with = "null_is_empty")]
     pub contexts: Vec<NamedContext>,
     /// The default context; empty for none.
+    #[serde(deserialize_with = "null_is_empty")]
     pub current_context: String,
     /// Always `Config`.
+    #[serde(deserialize_with = "null_is_empty")]
     pub kind: String,
     /// The default context for operator commands. If empty, they use the current context.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "String::is_empty")]
     pub operator_context: String,
     /// Written by kubectl; accepted and ignored.
     #[serde(skip_serializing)]
@@ -204,13 +206,30 @@ impl Config {
 }
 
 /// Reads a configuration or a credential file. It takes `"true"` for `true`, because templates
-/// quote their values.
+/// quote their values. As in kubectl, empty documents do not count.
 pub(crate) fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
-    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { coerce_quoted_scalars: true })
+    let options = || {
+        serde_saphyr::options! {
+            coerce_quoted_scalars: true,
+            // Many contexts may share one anchor. Other limits still bound what aliases expand to.
+            budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+        }
+    };
+
+    match <[T; 1]>::try_from(serde_saphyr::from_multiple_with_options(text, options())?) {
+        Ok([only]) => Ok(only),
+        // This reports a second document with its position.
+        Err(_) => serde_saphyr::from_str_with_options(text, options()),
+    }
 }
 
 /// The message for a YAML syntax error. The parser's own message could quote a secret key.
 pub(crate) fn syntax_error(error: &serde_saphyr::Error, text: &str, what: &str) -> String {
+    let what = match error.without_snippet() {
+        serde_saphyr::Error::MultipleDocuments { .. } => "the file must have only one YAML document",
+        serde_saphyr::Error::DuplicateMappingKey { .. } => "a field is given twice. Remove one of the two",
+        _ => what,
+    };
     let place = error.location().map(|at| format!("line {}, column {}: ", at.line(), at.column()));
     let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t');
     let mut hint = pi_types::text::paste_hint(text);
@@ -220,9 +239,9 @@ pub(crate) fn syntax_error(error: &serde_saphyr::Error, text: &str, what: &str) 
     format!("{}{what}{hint}", place.unwrap_or_default())
 }
 
-/// Reads `null` as an empty list, because kubectl writes `users: null`.
-pub(crate) fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    list: D,
-) -> Result<Vec<T>, D::Error> {
-    Ok(Option::<Vec<T>>::deserialize(list)?.unwrap_or_default())
+/// Reads a field without a value as empty, as kubectl does. It writes `users: null` itself.
+pub(crate) fn null_is_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    field: D,
+) -> Result<T, D::Error> {
+    Ok(Option::<T>::deserialize(field)?.unwrap_or_default())
 }

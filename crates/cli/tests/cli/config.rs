@@ -178,3 +178,23 @@ fn an_import_names_its_cluster_entry_and_set_cluster_warns_if_another_one_is_in_
     home.pi(&["config", "use-context", "new", "--operator"]);
     assert_eq!(warnings("pi").lines().count(), 1);
 }
+
+#[test]
+fn a_configuration_may_have_empty_values_empty_documents_and_many_aliases() {
+    let home = Home::new();
+    let view = |text: &str| {
+        home.file(".pi/config", text, 0o600);
+        home.run("config get-contexts -o name")
+    };
+
+    let empty = "current-context:\noperator-context:\nusers:\n- name: u\n  user:\nclusters:\n- name: c\n  \
+                 cluster: {server: , insecure-plaintext: }\ncontexts:\n- name: a\n  context: {cluster: , user: }\n";
+    view(empty).prints("a\n");
+    view(&format!("---\n---\n{empty}---\n# The end.\n")).prints("a\n");
+    view(&format!("{empty}---\n{empty}")).fails(Exit::Error, "the file must have only one YAML document");
+    view(&format!("{empty}users:\n")).fails(Exit::Error, "a field is given twice");
+
+    let aliases = String::from_iter((0..120).map(|number| format!("- {{name: n{number}, context: *a}}\n")));
+    let shared = view(&format!("contexts:\n- {{name: a, context: &a {{user: u}}}}\n{aliases}"));
+    assert_eq!(shared.succeeded().lines().count(), 121);
+}

@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use pi_auth::AccessKeyId;
 use serde::{Deserialize, Serialize};
 
-use super::REDACTED;
 use super::keyless::{Keyless, LoginCommand, credential_in};
 use super::unknown::{Extensible, Known, Section, UnknownFields, with_unknown};
+use super::{REDACTED, null_is_empty};
 use crate::hidden::Hidden;
 use crate::options::{Authority, Unusable};
 
@@ -87,9 +87,10 @@ pub struct Cluster {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<String>,
     /// Connects to the cluster without TLS. Allowed only on loopback.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "std::ops::Not::not")]
     pub insecure_plaintext: bool,
     /// Gateway addresses, `host:port` or `https://host:port`, separated by commas.
+    #[serde(deserialize_with = "null_is_empty")]
     pub server: String,
     /// The proxy for the gateways, which may contain a password. It is validated when it is used.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,6 +131,7 @@ impl Cluster {
 #[non_exhaustive]
 pub struct Context {
     /// Name of a cluster. If empty, the file's only cluster is used.
+    #[serde(deserialize_with = "null_is_empty")]
     pub cluster: String,
     /// The secret in which `docker login` stores credentials and from which `docker logout` deletes
     /// them. If unset, both commands are refused.
@@ -147,6 +149,7 @@ pub struct Context {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// Name of a user.
+    #[serde(deserialize_with = "null_is_empty")]
     pub user: String,
     #[serde(flatten, skip_deserializing)]
     pub(crate) unknown: UnknownFields,

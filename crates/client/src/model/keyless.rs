@@ -77,12 +77,13 @@ pub struct LoginCommand {
     #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<LoginVariable>,
     /// Shown if the command is not installed.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "String::is_empty")]
     pub install_hint: String,
     /// Whether the command gets standard input.
+    #[serde(deserialize_with = "null_is_empty")]
     pub interactive_mode: InteractiveMode,
     /// Whether `KUBERNETES_EXEC_INFO` includes the gateway's address and CA.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "std::ops::Not::not")]
     pub provide_cluster_info: bool,
 }
 
@@ -94,6 +95,7 @@ pub struct LoginVariable {
     /// Its name.
     pub name: String,
     /// Its value.
+    #[serde(deserialize_with = "null_is_empty")]
     pub value: Hidden,
 }
 

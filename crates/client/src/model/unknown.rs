@@ -253,11 +253,11 @@ pub(crate) trait Extensible: Known {
     fn with_unknown(self, unknown: UnknownFields) -> Self;
 }
 
-/// Reads an object with its unknown fields.
-pub(crate) fn with_unknown<'de, D: Deserializer<'de>, T: Extensible + Deserialize<'de>>(
+/// Reads an object with its unknown fields. One without a value is empty.
+pub(crate) fn with_unknown<'de, D: Deserializer<'de>, T: Extensible + Default + Deserialize<'de>>(
     object: D,
 ) -> Result<T, D::Error> {
-    let WithUnknown::<T> { known, unknown } = WithUnknown::deserialize(object)?;
+    let WithUnknown::<T> { known, unknown } = Option::deserialize(object)?.unwrap_or_default();
     Ok(known.with_unknown(unknown))
 }
 
