@@ -1,9 +1,14 @@
 //! Reuses the user's command line in the commands that `pi` suggests. A suggested command must use
 //! the same cluster and credential, and must not reveal a password, a key or a container's
 //! environment. A command for an operator keeps only the cluster.
+//!
+//! An option is *secret* if its value has the type [`Hidden`].
 
+use std::any::TypeId;
 use std::cell::{OnceCell, RefCell};
 
+use clap::{Arg, Command};
+use pi_client::Hidden;
 use pi_types::terminal::shell_word;
 
 /// An option that gets special treatment in a suggested command.
@@ -42,19 +47,11 @@ const CONNECTION: [KnownOption; 8] = [
     KnownOption::with_value("--certificate-authority", None),
     KnownOption::flag("--insecure-plaintext"),
 ];
-/// Options that are omitted with their values: secrets, and options that the retry hint adds
-/// itself.
-const OMITTED: [KnownOption; 6] = [
-    KnownOption::with_value("--docker-password", None),
-    KnownOption::with_value("--secret-key", Some('k')),
-    KnownOption::with_value("--token", None),
-    REGION,
-    KnownOption::with_value("--request-id", None),
-    ALL_REGIONS,
-];
-/// Options with container arguments or variables, which may be secret. A command line that has one
-/// is never shown.
-const CONTAINER: [&str; 3] = ["--", "--env", "--overrides"];
+/// Options that are omitted with their values, because the retry hint adds them itself.
+const OMITTED: [KnownOption; 3] = [REGION, KnownOption::with_value("--request-id", None), ALL_REGIONS];
+/// The secret options without which a command does the same, because `pi` can get their values in
+/// another way. A command line with any other secret option is never shown.
+const REPLACEABLE: [&str; 2] = ["docker-password", "secret-key"];
 /// Short flags without a value, which can be combined with another option: `-As ADDRESS`.
 const SWITCHES: &str = "Awyh";
 
@@ -92,15 +89,15 @@ pub(crate) struct CommandLine {
 }
 
 impl CommandLine {
-    /// `words` are the arguments after the program's name.
-    pub(crate) fn new(words: &[String]) -> Self {
-        let parts = parts(words);
+    /// `words` are the arguments after the program's name, and `root` defines all commands.
+    pub(crate) fn new(words: &[String], root: &Command) -> Self {
+        let parts = parts(words, root);
         let shown = |matches: &dyn Fn(&&Part<'_>) -> bool| {
             let words = parts.iter().filter(matches).flat_map(|part| &part.words);
             words.map(|word| format!(" {}", shell_word(word))).collect::<String>()
         };
 
-        let is_safe = parts.iter().all(|part| part.kind != OptionKind::Container);
+        let is_safe = parts.iter().all(|part| part.kind != OptionKind::Unsafe);
         Self {
             command: is_safe.then(|| format!("pi{}", shown(&|part| part.kind == OptionKind::Other))),
             connection: shown(&|part| part.kind == OptionKind::Connection),
@@ -182,8 +179,8 @@ impl CommandLine {
 
 /// Whether `--all-regions` is the last option among `words` that selects regions. clap does not
 /// record the order of options that have a subcommand between them.
-pub(crate) fn is_all_regions_last(words: &[String]) -> bool {
-    let mut options = parts(words).into_iter().map(|part| Word::parse(part.words[0]));
+pub(crate) fn is_all_regions_last(words: &[String], root: &Command) -> bool {
+    let mut options = parts(words, root).into_iter().map(|part| Word::parse(part.words[0]));
     let last = options.rfind(|word| REGION.matches(word) || ALL_REGIONS.matches(word));
     last.is_some_and(|word| ALL_REGIONS.matches(&word))
 }
@@ -193,7 +190,8 @@ pub(crate) fn is_all_regions_last(words: &[String]) -> bool {
 enum OptionKind {
     Connection,
     Omitted,
-    Container,
+    /// The command line must not be shown.
+    Unsafe,
     Other,
 }
 
@@ -203,13 +201,21 @@ struct Part<'a> {
     words: Vec<&'a str>,
 }
 
+/// The secret options of a command and of all its subcommands.
+fn secret_options(command: &Command) -> Vec<&Arg> {
+    let own =
+        command.get_arguments().filter(|arg| arg.get_value_parser().type_id() == TypeId::of::<Hidden>());
+    own.chain(command.get_subcommands().flat_map(secret_options)).collect()
+}
+
 /// Groups the words of a command line, so that an option stays with its value.
-fn parts(words: &[String]) -> Vec<Part<'_>> {
+fn parts<'a>(words: &'a [String], root: &Command) -> Vec<Part<'a>> {
+    let secrets = secret_options(root);
     let mut parts = Vec::new();
     let mut words = words.iter().map(String::as_str);
     while let Some(text) = words.next() {
         let word = Word::parse(text);
-        let (kind, takes_value) = word.classify();
+        let (kind, takes_value) = word.classify(&secrets);
 
         let value = if takes_value && !word.has_value { words.next() } else { None };
         parts.push(Part { kind, words: std::iter::once(text).chain(value).collect() });
@@ -244,14 +250,23 @@ impl<'a> Word<'a> {
         Self { long: "", short, has_value: after_switches.next().is_some() }
     }
 
+    fn names(&self, arg: &Arg) -> bool {
+        let mut names = arg.get_all_aliases().into_iter().flatten().chain(arg.get_long());
+        names.any(|name| self.long.strip_prefix("--") == Some(name))
+            || (self.short.is_some() && self.short == arg.get_short())
+    }
+
     /// Returns how the option is treated, and whether it takes a value.
-    fn classify(&self) -> (OptionKind, bool) {
-        if let Some(option) = CONNECTION.iter().find(|option| option.matches(self)) {
+    fn classify(&self, secrets: &[&Arg]) -> (OptionKind, bool) {
+        if let Some(secret) = secrets.iter().find(|arg| self.names(arg)) {
+            let is_replaceable = secret.get_long().is_some_and(|long| REPLACEABLE.contains(&long));
+            (if is_replaceable { OptionKind::Omitted } else { OptionKind::Unsafe }, true)
+        } else if let Some(option) = CONNECTION.iter().find(|option| option.matches(self)) {
             (OptionKind::Connection, option.takes_value)
         } else if let Some(option) = OMITTED.iter().find(|option| option.matches(self)) {
             (OptionKind::Omitted, option.takes_value)
-        } else if CONTAINER.contains(&self.long) {
-            (OptionKind::Container, false)
+        } else if self.long == "--" {
+            (OptionKind::Unsafe, false)
         } else {
             (OptionKind::Other, false)
         }
@@ -263,7 +278,10 @@ mod tests {
     use super::*;
 
     fn typed(line: &[&str]) -> CommandLine {
-        CommandLine::new(&Vec::from_iter(line.iter().map(|it| (*it).to_owned())))
+        let secret = |name: &'static str| Arg::new(name).long(name).value_parser(clap::value_parser!(Hidden));
+        let inner = Command::new("create").args(["docker-password", "env"].map(secret));
+        let root = Command::new("pi").arg(secret("secret-key").short('k')).subcommand(inner);
+        CommandLine::new(&Vec::from_iter(line.iter().map(|it| (*it).to_owned())), &root)
     }
 
     #[test]

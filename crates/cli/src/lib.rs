@@ -83,7 +83,7 @@ pub fn main(args: ArgsOs) -> ExitCode {
     let args = Vec::from_iter(args);
     let words = Vec::from_iter(args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()));
     let mut cx = Context::process();
-    cx.typed = CommandLine::new(&words).into();
+    cx.typed = CommandLine::new(&words, &Cli::command()).into();
 
     let has_controls = words.iter().any(|word| word.contains(pi_types::terminal::is_control));
     let outcome = match root::parse(args.clone()) {

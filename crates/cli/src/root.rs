@@ -73,6 +73,21 @@ mod tests {
     }
 
     #[test]
+    fn no_secret_option_shows_in_a_suggested_command() {
+        let shown = |option: &str| {
+            let words = ["create", option, "canary"].map(str::to_owned);
+            crate::hint::CommandLine::new(&words, &Cli::command()).command
+        };
+        for option in ["-k", "--secret-key", "--docker-password"] {
+            assert_eq!(shown(option).as_deref(), Some("pi create"), "{option}");
+        }
+        for option in ["--token", "--env", "--overrides", "--from-literal", "--exec-arg", "--exec-env"] {
+            assert_eq!(shown(option), None, "{option}");
+        }
+        assert_eq!(shown("--docker-username").as_deref(), Some("pi create --docker-username canary"));
+    }
+
+    #[test]
     fn secret_options_do_not_show_in_debug() {
         let cli =
             Cli::parse_from(["pi", "-k", "canary", "secret", "create", "x", "--docker-password=canary"]);

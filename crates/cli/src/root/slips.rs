@@ -80,7 +80,7 @@ pub(super) fn check(
     }
 
     // clap finds this conflict only if no subcommand is between the two options.
-    if unused::is_one_of("--all-regions --region", matches) && !may_ignore_region(args, matches) {
+    if unused::is_one_of("--all-regions --region", matches) && !may_ignore_region(definition, args, matches) {
         return Err(clap::Error::raw(
             ErrorKind::ArgumentConflict,
             "--all-regions cannot be used with --region (-r). Remove one of the two options\n",
@@ -91,13 +91,13 @@ pub(super) fn check(
 
 /// Whether `--all-regions` overrides `-r`. A wrapper puts its `-r` before the user's words, so a
 /// later `--all-regions` is the user's choice. For a deletion, a wrong guess would cost too much.
-fn may_ignore_region(args: &[OsString], matches: &ArgMatches) -> bool {
+fn may_ignore_region(definition: fn() -> Command, args: &[OsString], matches: &ArgMatches) -> bool {
     if unused::is_one_of(READS, matches) {
         return true;
     }
 
     let words = Vec::from_iter(args.iter().map(|arg| arg.to_string_lossy().into_owned()));
-    hint::is_all_regions_last(&words) && !unused::is_one_of(DELETIONS, matches)
+    hint::is_all_regions_last(&words, &definition()) && !unused::is_one_of(DELETIONS, matches)
 }
 
 /// Finds `--docker-password $TOKEN --verify` with an empty variable. clap takes `--verify` for the
