@@ -85,7 +85,7 @@ impl<'a> Sender<'a> {
         let send_in_order = async |lane: Vec<(usize, I)>| {
             for (position, item) in lane {
                 if self.has_stopped() {
-                    self.left.update(|left| left + 1);
+                    self.count_unsent(1);
                 } else {
                     self.record(position, change(item).await.map(Into::into));
                 }
@@ -109,6 +109,11 @@ impl<'a> Sender<'a> {
         stream::iter(lanes).for_each_concurrent(IN_FLIGHT_MAX, send_in_order).await;
     }
 
+    /// Adds items that are never sent to those that the stop has left unchanged.
+    pub(crate) fn count_unsent(&self, count: usize) {
+        self.left.update(|left| left + count);
+    }
+
     /// Whether the region gets no further change.
     pub(crate) fn has_stopped(&self) -> bool {
         if self.region.cx().changes.is_interrupted() {
@@ -124,7 +129,7 @@ impl<'a> Sender<'a> {
         // Concurrent changes meet the same outage, limit or signal. One error reports it for all.
         let shares_the_stop = |it: &Failure| it.is_interrupt() || Stop::after(it).is_some();
         if self.has_stopped() && failure.is_some_and(|it| shares_the_stop(it) && !it.may_have_happened()) {
-            return self.left.update(|left| left + 1);
+            return self.count_unsent(1);
         }
 
         let is_over_quota =

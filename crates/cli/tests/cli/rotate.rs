@@ -478,6 +478,7 @@ fn after_ctrl_c_a_second_run_finishes_the_rotation() {
     let CommandOutput { code, err, .. } = child.wait_with_output().unwrap().into();
     assert_eq!(code, Exit::Unknown, "{err}");
     assert!(err.contains("pi secret rollback first ") && err.contains("repeat this command"), "{err}");
+    assert!(err.contains("interrupted. 1 further object was not changed"), "{err}");
     assert_eq!(names.map(|name| logins(&home, name)), [[NEW], [OLD], [OLD], [NEW]]);
 
     rotate(&home, ROTATE);
