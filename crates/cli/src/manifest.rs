@@ -3,9 +3,12 @@
 //! but never quote a password or a key.
 
 pub mod access;
+mod budget;
 mod field;
 pub mod import;
+mod json;
 mod namespace;
+mod reader;
 mod scalar;
 mod secret;
 mod source;
@@ -22,21 +25,18 @@ use serde_json::Value;
 use self::access::Declaration;
 use self::field::Field;
 use self::namespace::NamespaceDocument;
+use self::reader::{Read, Reader};
 use crate::args::Prune;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::{self, Kind, Object};
 use crate::payload::refusal;
-use crate::unsupported;
 
 pub use source::ManifestFile;
 
 /// The annotation in which kubectl stores a copy of the applied object. It is always dropped,
 /// because it would expose a secret's payload and double a pod's size.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-
-/// How many errors, and how many warnings about YAML, are reported.
-const MESSAGES_MAX: usize = 100;
 
 /// The content of a command's files. Secrets and pods belong to the caller's tenant, credentials
 /// and quotas to an operator. So one command takes only one of the two groups.
@@ -51,13 +51,6 @@ pub enum Manifests<T = Document> {
 pub(crate) struct Bundle<T = Document> {
     pub manifests: Manifests<T>,
     pub namespaces: Vec<NamespaceDocument>,
-}
-
-/// One object of a file.
-enum Item<T> {
-    Object(T),
-    Namespace(NamespaceDocument),
-    Access(Box<Declaration>),
 }
 
 /// A validated secret or pod from a manifest. Has no `Debug`, because it may hold a payload.
@@ -170,7 +163,9 @@ impl NewSecret {
 /// Parses and validates every object in `source`. The error has a line for each problem. Documents
 /// and `List` items are numbered from 1, including empty documents.
 pub fn parse(source: &ManifestFile) -> Result<Manifests, String> {
-    Ok(bundle(std::slice::from_ref(source), &read_object, &mut Vec::new())?.manifests)
+    let mut reader = Reader::new(&read_object);
+    reader.add_file(source);
+    Ok(reader.bundle()?.manifests)
 }
 
 fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, String> {
@@ -182,17 +177,20 @@ fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, Str
 
 /// Reads and checks every object of the files, and prints their warnings.
 pub(crate) fn read(paths: &[PathBuf], prune: Prune, cx: &Context) -> Result<Bundle> {
-    let sources = source::collect(paths, cx)?;
-    if prune.is_set {
-        source::check_complete(paths, &sources)?;
+    let mut reader = Reader::new(&read_object);
+    for file in source::files(paths, cx)? {
+        let file = file?;
+        if prune.is_set {
+            source::check_filled(&file)?;
+        }
+        reader.add_file(&file);
     }
+    if prune.is_set {
+        source::check_complete(paths, &reader.file_names)?;
+    }
+    reader.yaml_warnings.iter().for_each(|warning| cx.warn(warning));
 
-    let mut yaml_warnings = Vec::new();
-    let documents = bundle(&sources, &read_object, &mut yaml_warnings);
-
-    yaml_warnings.iter().take(MESSAGES_MAX).for_each(|warning| cx.warn(warning));
-
-    let documents = documents.map_err(|refusals| Failure::local(refusals).no_effect())?;
+    let documents = reader.bundle().map_err(|refusals| Failure::local(refusals).no_effect())?;
     let warn = |place: &str, warnings: &[String]| {
         warnings.iter().for_each(|warning| cx.warn(&format!("{place}: {warning}")));
     };
@@ -208,147 +206,11 @@ pub(crate) fn read(paths: &[PathBuf], prune: Prune, cx: &Context) -> Result<Bund
 pub(crate) fn read_headers(paths: &[PathBuf], cx: &Context) -> Result<Bundle<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|invalid| refusal(place, &invalid));
-    bundle(&source::collect(paths, cx)?, read, &mut Vec::new()).map_err(Failure::local)
-}
-
-/// Concatenates the results. If any failed, returns the first errors, one per line.
-fn all<T>(read: impl Iterator<Item = Result<Vec<T>, String>>) -> Result<Vec<T>, String> {
-    let mut objects = Vec::new();
-    let mut refusals = Vec::new();
-    for one in read {
-        match one {
-            Ok(found) => objects.extend(found),
-            Err(refusal) => refusals.extend(refusal.lines().map(str::to_owned)),
-        }
-        if refusals.len() > MESSAGES_MAX {
-            refusals.truncate(MESSAGES_MAX);
-            refusals.push(format!("only the first {MESSAGES_MAX} errors are shown"));
-            break;
-        }
+    let mut reader = Reader::new(read);
+    for file in source::files(paths, cx)? {
+        reader.add_file(&file?);
     }
-
-    if refusals.is_empty() { Ok(objects) } else { Err(refusals.join("\n")) }
-}
-
-/// A function that reads an object from its node, kind and location.
-type Read<'a, T> = &'a dyn Fn(&Node, Kind, &str) -> Result<T, String>;
-
-/// Like [`bundle`], for the lists of Secrets that kubectl printed. Refuses a namespace.
-fn objects<T>(sources: &[ManifestFile], read: Read<'_, T>) -> Result<Manifests<T>, String> {
-    let Bundle { manifests, namespaces } = bundle(sources, read, &mut Vec::new())?;
-    match namespaces.first() {
-        Some(namespace) => Err(format!("{}: expected a Secret, found a Namespace", namespace.place)),
-        None => Ok(manifests),
-    }
-}
-
-/// Reads the objects of all sources. As in kubectl, some sources may be empty, but not all.
-fn bundle<T>(
-    sources: &[ManifestFile],
-    read: Read<'_, T>,
-    yaml_warnings: &mut Vec<String>,
-) -> Result<Bundle<T>, String> {
-    let items = all(sources.iter().map(|source| {
-        let documents = source.documents(yaml_warnings)?;
-        all(documents.iter().enumerate().map(|(index, document)| {
-            read_document(document, &format!("{}: document {}", source.name, index + 1), read)
-        }))
-    }))?;
-    if items.is_empty() {
-        let names: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();
-        return Err(format!("{}: no objects found", names.join(", ")));
-    }
-
-    let (mut objects, mut namespaces, mut declarations) = (Vec::new(), Vec::new(), Vec::new());
-    for item in items {
-        match item {
-            Item::Object(object) => objects.push(object),
-            Item::Namespace(namespace) => namespaces.push(namespace),
-            Item::Access(declaration) => declarations.push(*declaration),
-        }
-    }
-
-    let manifests = match declarations.first() {
-        None => Ok(Manifests::Objects(objects)),
-        Some(first) if !objects.is_empty() || !namespaces.is_empty() => Err(format!(
-            "{}: credentials and quotas cannot be in one command with secrets or pods, or their namespaces, \
-             because they use the operator's context. Put them into a file of their own, and run one command \
-             for each file",
-            first.place
-        )),
-        Some(_) => access::check_unique(&declarations).map(|()| Manifests::Access(declarations)),
-    }?;
-    Ok(Bundle { manifests, namespaces })
-}
-
-/// Reads a document's object, or the items of a `List`.
-fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec<Item<T>>, String> {
-    let refused = |invalid: Invalid| refusal(place, &invalid);
-    match document {
-        Node::Null => return Ok(Vec::new()),
-        Node::Map(_) => {}
-        other => return Err(format!("{place}: expected an object, found {}", other.kind())),
-    }
-
-    let kind = match Field::root(document).required("kind").map_err(refused)? {
-        "Secret" => Kind::Secret,
-        "Pod" => Kind::Pod,
-        "Namespace" => return Ok(vec![Item::Namespace(namespace::read(document, place).map_err(refused)?)]),
-        "ServiceAccount" => return Err(refused(Invalid::new("kind", unsupported::SERVICE_ACCOUNTS))),
-        kind @ (access::CREDENTIAL | access::QUOTA) => {
-            let declaration = access::read(document, kind, place).map_err(refused)?;
-            return Ok(vec![Item::Access(Box::new(declaration))]);
-        }
-        list @ ("List" | "SecretList" | "PodList") => return read_list(document, list, place, read),
-        other => {
-            let reason = format!(
-                "{other:?} is not supported; pi accepts Secret, Pod, Namespace, Credential and Quota"
-            );
-            return Err(refused(Invalid::new("kind", reason)));
-        }
-    };
-
-    read(document, kind, place).map(|object| vec![Item::Object(object)])
-}
-
-fn read_list<T>(list: &Node, kind: &str, place: &str, read: Read<'_, T>) -> Result<Vec<Item<T>>, String> {
-    let refused = |invalid: Invalid| refusal(place, &invalid);
-    let list = Field::root(list);
-    let items = match list.get("items").node {
-        Node::Seq(items) => items.as_slice(),
-        Node::Null => &[],
-        _ => return Err(refused(list.get("items").expected("a list"))),
-    };
-
-    let items = all(items.iter().enumerate().map(|(index, item)| {
-        let completed = completed_item(item, kind);
-        read_document(completed.as_ref().unwrap_or(item), &format!("{place}, item {}", index + 1), read)
-    }))?;
-
-    // Outside lists of secrets and pods, refuse unknown fields: one may be a misspelt `items`, or a
-    // restriction that a user appended to exported credentials.
-    if !items.iter().any(|item| matches!(item, Item::Object(_))) {
-        list.allow_only(&["apiVersion", "kind", "metadata", "items"]).map_err(refused)?;
-        list.get("metadata").allow_only(&["resourceVersion", "selfLink", "continue"]).map_err(refused)?;
-    }
-    Ok(items)
-}
-
-/// Kubernetes' API leaves `kind` and `apiVersion` out of the items of a `SecretList` or `PodList`.
-/// Returns the item with them, or `None` if it needs no change.
-fn completed_item(item: &Node, list_kind: &str) -> Option<Node> {
-    let kind = list_kind.strip_suffix("List").filter(|kind| !kind.is_empty())?;
-    let Node::Map(fields) = item else { return None };
-    if item.get("kind").is_some() {
-        return None;
-    }
-
-    let mut completed = vec![("kind".to_owned().into(), Node::String(kind.to_owned().into()))];
-    if item.get("apiVersion").is_none() {
-        completed.insert(0, ("apiVersion".to_owned().into(), Node::String("v1".to_owned().into())));
-    }
-    completed.extend(fields.iter().cloned());
-    Some(Node::Map(completed))
+    reader.bundle().map_err(Failure::local)
 }
 
 fn read_header(document: &Node, kind: Kind, place: &str) -> Result<Header, Invalid> {

@@ -7,6 +7,7 @@ use pi_types::document::Node;
 
 /// Maximum edit distance between an unknown field and a suggested one.
 const EDIT_DISTANCE_MAX: usize = 2;
+const QUOTED_BYTES_MAX: usize = 64;
 
 /// A field of a document. An absent one is null.
 pub(super) struct Field<'a> {
@@ -97,4 +98,10 @@ impl<'a> Field<'a> {
             None => format!("unknown field. The fields here are {}", known.join(", ")),
         }))
     }
+}
+
+/// A value that is no secret, such as a `kind`, for an error. A long one is cut off.
+pub(super) fn quoted(value: &str) -> String {
+    let shown = &value[..value.floor_char_boundary(QUOTED_BYTES_MAX)];
+    format!("{shown:?}{}", if shown == value { "" } else { "…" })
 }

@@ -11,7 +11,7 @@ pub(super) fn value(text: &str) -> Result<Node, &'static str> {
         Scalar::Null => Node::Null,
         Scalar::Bool(value) => Node::Bool(value),
         Scalar::Integer(number) => Node::Number(number.into()),
-        Scalar::Float(number) => float(number).map_or(Node::Null, Node::Number),
+        Scalar::Float(number) => float(number),
         Scalar::Text => Node::String(Zeroizing::new(text.to_owned())),
     })
 }
@@ -25,20 +25,6 @@ pub(super) fn key(text: &str) -> Result<String, &'static str> {
         Scalar::Float(number) => float_key(number),
         Scalar::Text => text.to_owned(),
     })
-}
-
-/// Normalizes JSON numbers as kubectl does: `1.0` and `1e3` become integers.
-pub(super) fn normalize_numbers(node: &mut Node) {
-    match node {
-        Node::Number(number) if number.as_i64().is_none() => {
-            if let Some(normalized) = number.as_f64().and_then(float) {
-                *number = normalized;
-            }
-        }
-        Node::Seq(items) => items.iter_mut().for_each(normalize_numbers),
-        Node::Map(entries) => entries.iter_mut().for_each(|(_, value)| normalize_numbers(value)),
-        _ => {}
-    }
 }
 
 enum Scalar {
@@ -129,12 +115,12 @@ fn is_decimal(text: &str) -> bool {
 }
 
 /// Converts a float as Go's JSON encoder does, which writes integral values without a fraction.
-fn float(number: f64) -> Option<Number> {
+pub(super) fn float(number: f64) -> Node {
     const LIMIT: f64 = (1_u64 << 63) as f64;
     if number.fract() == 0.0 && number.abs() < LIMIT {
-        return Some((number as i64).into());
+        return Node::Number((number as i64).into());
     }
-    Number::from_f64(number)
+    Number::from_f64(number).map_or(Node::Null, Node::Number)
 }
 
 /// Formats a float key as the shortest decimal that round-trips through `f32`.

@@ -1,5 +1,8 @@
 //! Tests of manifest parsing: valid input, error messages and compatibility with kubectl.
 
+use std::ops::ControlFlow;
+
+use serde::de::DeserializeSeed as _;
 use zeroize::Zeroizing;
 
 use super::*;
@@ -12,6 +15,17 @@ fn documents(text: &str) -> Result<Vec<Document>, String> {
         Manifests::Objects(documents) => Ok(documents),
         Manifests::Access(_) => panic!("expected secrets or pods"),
     }
+}
+
+/// The documents of a text, whatever they define.
+fn nodes(text: &str) -> Result<Vec<Node>, String> {
+    let file = ManifestFile { name: "f".to_owned(), text: Zeroizing::new(text.to_owned()) };
+    let mut nodes = Vec::new();
+    file.read_documents(&mut Vec::new(), &mut |node, _| {
+        nodes.push(node);
+        ControlFlow::Continue(())
+    })?;
+    Ok(nodes)
 }
 
 fn read(text: &str) -> Result<Vec<NewSecret>, String> {
@@ -62,8 +76,7 @@ fn values_are_read_as_kubectl_reads_them() {
     let mut rows = 0;
     for row in KUBECTL.lines() {
         let (text, expected) = row.rsplit_once('\t').unwrap();
-        let source = ManifestFile { name: "f".to_owned(), text: Zeroizing::new(format!("x: {text}\n")) };
-        let read = source.documents(&mut Vec::new()).map(|it| it[0].get("x").unwrap().to_json());
+        let read = nodes(&format!("x: {text}\n")).map(|it| it[0].get("x").unwrap().to_json());
         match (read, expected) {
             (Err(_), "-") => {}
             (Ok(value), _) => {
@@ -97,8 +110,7 @@ fn the_documented_scalar_examples_are_correct() {
 #[test]
 fn documents_are_read_as_kubectl_reads_them() {
     let json = |text: &str| {
-        let source = ManifestFile { name: "f".to_owned(), text: Zeroizing::new(text.to_owned()) };
-        let documents = source.documents(&mut Vec::new()).unwrap_or_else(|reason| panic!("{text}: {reason}"));
+        let documents = nodes(text).unwrap_or_else(|reason| panic!("{text}: {reason}"));
         documents.iter().map(|it| String::from_utf8(it.to_bytes().to_vec()).unwrap()).collect::<Vec<_>>()
     };
     for (text, expected) in [
@@ -107,6 +119,10 @@ fn documents_are_read_as_kubectl_reads_them() {
             &[r#"{"true":1,"256":2,"1.1":3,"1000":4,"2001-01-01":5,"1.234567e+06":6,"1e-05":7}"#][..],
         ),
         ("{a: &a {p: 1}, b: {p: 2, <<: *a}}", &[r#"{"a":{"p":1},"b":{"p":1}}"#]),
+        ("{a: &a {p: 1}, b: {!!merge <<: *a}}", &[r#"{"a":{"p":1},"b":{"p":1}}"#]),
+        ("{a: &a {p: 1}, b: {! <<: *a}}", &[r#"{"a":{"p":1},"b":{"p":1}}"#]),
+        ("{a: &a {p: 1}, b: {'<<': *a}}", &[r#"{"a":{"p":1},"b":{"<<":{"p":1}}}"#]),
+        ("{\"a\": 1}\n---\n{\"b\": 2}\n", &[r#"{"a":1}"#, r#"{"b":2}"#]),
         ("{a: &a {p: 1}, b: {<<: *a, p: 2}}", &[r#"{"a":{"p":1},"b":{"p":2}}"#]),
         ("{a: &a {p: 1}, b: {<<: [*a, {p: 3, q: 4}]}}", &[r#"{"a":{"p":1},"b":{"p":1,"q":4}}"#]),
         (
@@ -126,6 +142,55 @@ fn documents_are_read_as_kubectl_reads_them() {
     ] {
         assert_eq!(json(text), expected, "{text}");
     }
+}
+
+#[test]
+fn syntax_that_only_kubectl_accepts_gets_its_cause() {
+    for (text, cause) in [
+        ("a: [tar, -xf, -]", "put a single - in quotes"),
+        ("{a: [-, tar]}", "put a single - in quotes"),
+        ("a: 'b'# c", "put a space before the comment's #"),
+        ("a: [b]# c", "put a space before the comment's #"),
+        ("a: |# c\n  b", "put a space before the comment's #"),
+        (r#"a: "b\'c""#, r"write \' as ', and a backslash as \\"),
+        ("a: &n b\n*n: c", "put a space between the alias and the colon"),
+    ] {
+        assert!(refusal(text).ends_with(cause), "{text}: {}", refusal(text));
+    }
+}
+
+#[test]
+fn each_value_counts_toward_the_limit_of_its_file() {
+    let nearly_spent = || {
+        let mut budget = budget::Budget::default();
+        (0..5_000_000 - 4).for_each(|_| budget.count_value().unwrap());
+        budget
+    };
+    for (text, fits) in [(r#"{"a": [1, "b"]}"#, true), (r#"{"a": [1, "b", null]}"#, false)] {
+        let mut parser = serde_json::Deserializer::from_str(text);
+        assert_eq!(json::Counted(&mut nearly_spent()).deserialize(&mut parser).is_ok(), fits, "{text}");
+        assert_eq!(yaml::read(text, &mut nearly_spent()).is_ok(), fits, "{text}");
+    }
+}
+
+#[test]
+fn a_wrong_file_is_read_only_as_far_as_its_errors_are_shown() {
+    for document in ["{\"a\": 1}\n", "a: 1\n---\n"] {
+        let reason = refusal(&(document.repeat(101) + r#"{"a": 1, "a": 2}"#));
+        assert!(
+            reason.ends_with("100: kind: Required value\nonly the first 100 errors are shown"),
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn an_error_repeats_no_large_value() {
+    let reason = refusal(&format!("kind: {}", "x".repeat(1_000)));
+    assert!(reason.contains(&format!("kind: \"{}\"… is not supported", "x".repeat(64))), "{reason}");
+
+    let reason = refusal(&format!(r#"{{"kind":"{}"}}"#, "x".repeat(4 << 20)));
+    assert_eq!(reason, "f.yaml: document 1: the object is too large: 4194315 bytes as JSON (limit 4194304)");
 }
 
 const TOO_MANY_COPIES: &str = "the anchors and aliases of this file expand to more than 32 MiB";
@@ -153,7 +218,7 @@ fn aliases_cannot_nest_without_limit() {
 #[test]
 fn deep_nesting_is_refused_before_the_stack_overflows() {
     for (open, close) in [("- ", ""), ("? ", ""), ("[", "]"), ("{a: ", "}"), ("{<<: ", "}")] {
-        let reason = refusal(&format!("key:\n  {}{{}}{}", open.repeat(250), close.repeat(250)));
+        let reason = refusal(&format!("key:\n  {}{{}}{}", open.repeat(1_000), close.repeat(1_000)));
         assert!(reason.ends_with("nested more than 128 levels deep"), "{open}: {reason}");
     }
 }
@@ -164,8 +229,6 @@ fn large_mappings_are_read_and_errors_are_limited() {
     let labels: String = (0..20_000).map(|n| format!("    k{n}: v\n    <<: {{m{n}: v}}\n")).collect();
     let reason = refusal(&manifest(&format!("  name: a\n  labels:\n{labels}"), ""));
     assert!(reason.ends_with("too many labels: 40000 (limit 32)"), "{reason}");
-
-    assert!(refusal(&"k: v\n".repeat(50_001)).ends_with("an object must not have more than 50,000 keys"));
 
     let reason = refusal(&format!("kind: List\nitems: [{}]", "1,".repeat(1_000)));
     assert!(

@@ -8,7 +8,7 @@ use pi_types::{Invalid, PAYLOAD_KEY, SECRET_TYPE};
 use zeroize::Zeroizing;
 
 use super::import::{LEGACY_TYPE, LIST_COMMAND, read_lists};
-use super::{Field, Manifests, objects, read_header, secret};
+use super::{Field, Manifests, Reader, read_header, secret};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::Kind;
@@ -44,7 +44,9 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Vec<SecretValue>> 
 
     let mut values = Vec::new();
     for file in read_lists(paths, cx)? {
-        match objects(std::slice::from_ref(&file), &read) {
+        let (file, mut reader) = (file?, Reader::new(&read));
+        reader.add_file(&file);
+        match reader.objects() {
             Ok(Manifests::Objects(secrets)) => values.extend(secrets.into_iter().flatten()),
             Ok(Manifests::Access(_)) => return Err(failed(&format!("{}: no Secrets found", file.name))),
             Err(refusals) => return Err(failed(&refusals)),

@@ -2,7 +2,7 @@
 //! tags. [`super::scalar`] resolves unquoted values. Warns where a merge overwrites a value,
 //! because that can remove a credential's restriction.
 //!
-//! Time and memory are linear in the text, plus a fixed [`Budget`] for copies of anchored nodes.
+//! Time is linear in the text, and a [`Budget`] limits the memory.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,40 +15,23 @@ use serde_saphyr::granit_parser::{
 };
 use zeroize::Zeroizing;
 
+use super::budget::{Budget, small_list};
 use super::scalar;
 
-/// The memory that the copies for a file's anchors, aliases and merges may take. Nested aliases
-/// grow exponentially.
-const COPIED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The prefix that `!!` stands for.
+const CORE_TAGS: &str = "tag:yaml.org,2002:";
 /// The memory of a node without its text.
 const NODE_BYTES: usize = size_of::<Node>();
 /// Maximum nesting with all aliases expanded, the same as for JSON. Reading, copying and dropping a
 /// node are recursive, and a level takes up to 9 kB of a thread's 2 MiB in an unoptimised build.
 const DEPTH_MAX: usize = 128;
-/// Far more keys than an object of any valid secret or pod has. A wrong file is refused early.
-const KEYS_MAX: usize = 50_000;
-
-/// The bytes that have been copied so far. All documents of a file share it.
-#[derive(Default)]
-pub(super) struct Budget {
-    copied_bytes: usize,
-}
-
-impl Budget {
-    fn spend(&mut self, bytes: usize, span: Span) -> Result<(), Problem> {
-        self.copied_bytes += bytes;
-        if self.copied_bytes > COPIED_BYTES_MAX {
-            return Err(problem_at(span, "the anchors and aliases of this file expand to more than 32 MiB"));
-        }
-        Ok(())
-    }
-}
+const TOO_DEEP: &str = "the document is nested more than 128 levels deep";
 
 /// An error or a warning. Line and column start at 1.
 pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) column: usize,
-    pub(super) what: &'static str,
+    pub(super) what: Cow<'static, str>,
 }
 
 /// The documents of a text, and the warnings about them.
@@ -155,11 +138,12 @@ impl<'t> Reader<'t> {
         match self.parser.next_event() {
             Some(Ok(event)) => Ok(event),
             Some(Err(error)) => Err(self.explained(&error)),
-            None => Err(Problem { line: 1, column: 1, what: "not valid YAML" }),
+            None => Err(Problem { line: 1, column: 1, what: "not valid YAML".into() }),
         }
     }
 
     fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, Problem> {
+        self.budget.count_value().map_err(|what| problem_at(span, what))?;
         if let Event::Alias { anchor_id, .. } = event {
             return self.alias(anchor_id, span);
         }
@@ -175,7 +159,7 @@ impl<'t> Reader<'t> {
         // Storing an anchored node is its first copy.
         if anchor != 0 {
             let bytes = self.built_bytes - bytes_before;
-            self.budget.spend(bytes, span)?;
+            self.count_copy(bytes, span)?;
             self.anchors
                 .insert(anchor, Anchored { node: node.clone(), bytes, levels: self.deepest - self.depth });
         }
@@ -187,11 +171,7 @@ impl<'t> Reader<'t> {
     /// Records that the document reaches this nesting level. Fails beyond [`DEPTH_MAX`].
     fn reach(&mut self, depth: usize, span: Span) -> Result<(), Problem> {
         self.deepest = self.deepest.max(depth);
-        if depth > DEPTH_MAX {
-            Err(problem_at(span, "the document is nested more than 128 levels deep"))
-        } else {
-            Ok(())
-        }
+        if depth > DEPTH_MAX { Err(problem_at(span, TOO_DEEP)) } else { Ok(()) }
     }
 
     /// Reads a node other than an alias. Returns it with its anchor, or with 0.
@@ -203,7 +183,7 @@ impl<'t> Reader<'t> {
                 (scalar_node(value, style, tag.as_deref()).map_err(|what| problem_at(span, what))?, anchor_id)
             }
             Event::SequenceStart { anchor_id, .. } => {
-                let mut items = Vec::new();
+                let mut items = small_list();
                 loop {
                     match self.next()? {
                         (Event::SequenceEnd { .. }, _) => break,
@@ -221,28 +201,26 @@ impl<'t> Reader<'t> {
         let Some(&Anchored { bytes, levels, .. }) = self.anchors.get(&anchor) else {
             return Err(problem_at(span, "recursive YAML aliases are not supported"));
         };
-        self.budget.spend(bytes, span)?;
+        self.count_copy(bytes, span)?;
         self.reach(self.depth + levels, span)?;
         self.built_bytes += bytes;
         Ok(self.anchors[&anchor].node.clone())
     }
 
     fn mapping(&mut self) -> Result<Node, Problem> {
-        let mut entries = Entries::default();
+        let mut entries = Entries { list: small_list(), ..Entries::default() };
         loop {
             let (event, span) = self.next()?;
             let key = match event {
                 Event::MappingEnd { .. } => break,
-                _ if entries.list.len() >= KEYS_MAX => {
-                    return Err(problem_at(span, "an object must not have more than 50,000 keys"));
-                }
-                Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<" => {
+                Event::Scalar { value, style, tag, .. } if is_merge_key(&value, style, tag.as_deref()) => {
                     self.merge_next(&mut entries, span)?;
                     continue;
                 }
                 Event::Scalar {
                     value, style: ScalarStyle::Plain { .. }, anchor_id: 0, tag: None, ..
                 } => scalar::key(&value).map_err(|what| problem_at(span, what))?,
+                Event::Scalar { value, anchor_id: 0, tag: None, .. } => value.into_owned(),
                 event => match self.node(event, span)? {
                     Node::String(text) => text.to_string(),
                     Node::Bool(value) => value.to_string(),
@@ -280,7 +258,7 @@ impl<'t> Reader<'t> {
             };
             for (key, value) in merged {
                 // Nested merges move an entry once for each level.
-                self.budget.spend(NODE_BYTES + key.len(), span)?;
+                self.count_copy(NODE_BYTES + key.len(), span)?;
                 overrides_own |= entries.add_merged(key, value);
             }
         }
@@ -295,38 +273,71 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    /// Converts a parser error, with hints for common copy-and-paste mistakes. Never quotes the
-    /// input, which may contain credentials.
+    fn count_copy(&mut self, bytes: usize, span: Span) -> Result<(), Problem> {
+        self.budget.count_copy(bytes).map_err(|what| problem_at(span, what))
+    }
+
+    /// Converts a parser error, with hints for common mistakes and for what only kubectl accepts.
+    /// Never quotes the input, which may contain credentials.
     fn explained(&self, error: &ScanError) -> Problem {
         let line = error.marker().line();
         let column = error.marker().col() + 1;
         let near = self.text.lines().skip(line.saturating_sub(2)).take(2);
         let has = |c: char| near.clone().any(|line| line.contains(c));
+        let rest = self.text.lines().nth(line.saturating_sub(1)).unwrap_or_default().chars().skip(column - 1);
+        let word = String::from_iter(rest.take_while(|c| !c.is_whitespace()));
+
         let what = match error.kind() {
+            ErrorKind::RecursionLimitExceeded => TOO_DEEP,
             ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation => {
                 "not valid YAML: indent with spaces, not with tabs"
             }
+            _ if word.starts_with('*') && word.ends_with(':') => {
+                "not valid YAML: put a space between the alias and the colon"
+            }
             ErrorKind::UnknownAnchor => "an alias refers to an undefined anchor",
             ErrorKind::BomInsideDocument => "unexpected byte order mark inside the document. Remove it",
+            ErrorKind::CommentNotSeparated => "not valid YAML: put a space before the comment's #",
+            ErrorKind::PlainScalarStartsWithDashFlowIndicator | ErrorKind::BlockEntryInFlowCollection => {
+                "not valid YAML: inside brackets, put a single - in quotes"
+            }
+            ErrorKind::UnknownQuotedScalarEscape => {
+                "not valid YAML: this string has an unknown escape. In double quotes, write \\' as ', and a \
+                 backslash as \\\\"
+            }
             _ if near.clone().any(|line| line.starts_with("```")) => {
                 "not valid YAML: remove the Markdown code fence (```)"
             }
             _ if has('\u{a0}') => "not valid YAML: replace the non-breaking space with a normal space",
             _ if has('\t') => "not valid YAML: indent with spaces, not with tabs",
-            _ => "not valid YAML",
+            // The parser's own message would show the character.
+            ErrorKind::UnexpectedCharacter { .. } => {
+                "not valid YAML: unexpected character. Put the value in quotes"
+            }
+            kind => return Problem { line, column, what: format!("not valid YAML: {kind}").into() },
         };
 
-        Problem { line, column, what }
+        Problem { line, column, what: what.into() }
     }
 }
 
 fn problem_at(span: Span, what: &'static str) -> Problem {
-    Problem { line: span.start.line(), column: span.start.col() + 1, what }
+    Problem { line: span.start.line(), column: span.start.col() + 1, what: what.into() }
+}
+
+/// yq writes every merge key with its tag, as `!!merge <<`. kubectl also merges `! <<`.
+fn is_merge_key(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> bool {
+    text == "<<"
+        && match tag {
+            Some(tag) if tag.parts() == ("", "!") => true,
+            Some(tag) => tag.suffix_in_namespace(CORE_TAGS).as_deref() == Some("merge"),
+            None => matches!(style, ScalarStyle::Plain { .. }),
+        }
 }
 
 fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<Node, &'static str> {
     let string = |text: Cow<'_, str>| Node::String(Zeroizing::new(text.into_owned()));
-    let core = tag.and_then(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:"));
+    let core = tag.and_then(|tag| tag.suffix_in_namespace(CORE_TAGS));
     match (tag, core.as_deref()) {
         (None, _) if matches!(style, ScalarStyle::Plain { .. }) => scalar::value(&text),
         (_, Some("binary")) => {
