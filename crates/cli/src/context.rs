@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -18,6 +18,7 @@ use crate::changes::Changes;
 use crate::failure::{Cause, Failure, Result};
 use crate::hint::{Audience, CommandLine, Hint};
 use crate::output::labelled;
+use crate::printer::{Printer, Stream};
 
 /// Maximum size of a password or credential read from stdin or a file. It is far above the payload
 /// limit, but keeps a wrong file from exhausting memory.
@@ -33,6 +34,7 @@ pub(crate) struct Context {
     /// The `--dry-run` of the command line, in any position.
     pub dry_run: DryRun,
     pub changes: Arc<Changes>,
+    pub printer: Arc<Printer>,
     /// The command line as the user typed it, for the commands that messages suggest.
     pub typed: Rc<CommandLine>,
     /// Whether the shell has started this process to complete a word.
@@ -48,24 +50,13 @@ pub(crate) struct Context {
 struct Streams {
     stdin: Box<dyn Read>,
     has_read_stdin: bool,
-    out: Box<dyn Write>,
-    err: Box<dyn Write>,
-    /// Why standard output has failed. Nothing more is written to it.
-    out_error: Option<io::Error>,
     /// The texts that [`Context::warn_once`] has written.
     warned: BTreeSet<String>,
 }
 
 impl Default for Streams {
     fn default() -> Self {
-        Self {
-            stdin: Box::new(io::empty()),
-            has_read_stdin: false,
-            out: Box::new(io::sink()),
-            err: Box::new(io::sink()),
-            out_error: None,
-            warned: BTreeSet::new(),
-        }
+        Self { stdin: Box::new(io::empty()), has_read_stdin: false, warned: BTreeSet::new() }
     }
 }
 
@@ -80,19 +71,29 @@ impl Context {
             out_is_terminal: io::stdout().is_terminal(),
             err_is_terminal: io::stderr().is_terminal(),
             out_is_file: out_is_file(),
-            ..Context::with(Box::new(io::stdin()), Box::new(io::stdout()), Box::new(io::stderr()))
+            ..Context::with(
+                Box::new(io::stdin()),
+                Printer::new(Box::new(io::stdout()), Box::new(io::stderr())),
+            )
         }
     }
 
     /// Discards notes and warnings, which would garble the command line during shell completion.
     pub(crate) fn completing(global: GlobalArgs) -> Context {
-        Context { global, is_completing: true, streams: Rc::default(), ..Context::process() }
+        Context {
+            global,
+            is_completing: true,
+            streams: Rc::default(),
+            printer: Arc::default(),
+            ..Context::process()
+        }
     }
 
     /// A context without variables and without a terminal.
-    pub(crate) fn with(stdin: Box<dyn Read>, out: Box<dyn Write>, err: Box<dyn Write>) -> Context {
-        let streams = Streams { stdin, out, err, ..Streams::default() };
-        Context { streams: Rc::new(streams.into()), ..Context::default() }
+    pub(crate) fn with(stdin: Box<dyn Read>, printer: Printer) -> Context {
+        let streams = Rc::new(Streams { stdin, ..Streams::default() }.into());
+        let printer = Arc::new(printer);
+        Context { streams, changes: Changes::new(Arc::clone(&printer)).into(), printer, ..Context::default() }
     }
 
     /// A copy that acts in these regions, or in all if the list is empty.
@@ -158,10 +159,10 @@ impl Context {
 
     /// Prompts on the terminal. Returns the answer in lower case, without spaces around it.
     pub(crate) fn ask(&self, question: &str) -> String {
-        let Streams { stdin, err, .. } = &mut *self.streams.borrow_mut();
-        let _ = write!(err, "{} ", escaped(question));
-        let _ = err.flush();
+        self.printer.print(Stream::Err, format!("{} ", escaped(question)).as_bytes());
+        self.printer.flush();
 
+        let stdin = &mut self.streams.borrow_mut().stdin;
         let mut answer = Vec::new();
         let mut byte = [0];
         // Read byte by byte, so that input after the newline is not consumed.
@@ -201,12 +202,7 @@ impl Context {
             let text = Zeroizing::new(String::from_utf8_lossy(data).replace("\r\n", "\n"));
             Zeroizing::new(escaped_lines(&text).into_owned())
         });
-        let data = shown.as_ref().map_or(data, |text| text.as_bytes());
-
-        let Streams { out, out_error, .. } = &mut *self.streams.borrow_mut();
-        if out_error.is_none() {
-            *out_error = out.write_all(data).and_then(|()| out.flush()).err();
-        }
+        self.printer.print(Stream::Out, shown.as_ref().map_or(data, |text| text.as_bytes()));
     }
 
     /// The path in an environment variable. Refuses a file's text, which an error would show.
@@ -216,14 +212,20 @@ impl Context {
         Ok(Some(path))
     }
 
-    /// Whether [`Context::check_output`] would fail, so that further output is pointless.
-    pub(crate) fn has_output_failed(&self) -> bool {
-        self.streams.borrow().out_error.is_some()
+    /// Fails if a write to standard output has failed since the last check. It blocks until the
+    /// output is written, so no request may be in flight.
+    pub(crate) fn check_output(&self) -> Result {
+        self.printer.flush();
+        self.printer.take_error().map_or(Ok(()), |cause| Err(Cause::Output(cause).into()))
     }
 
-    /// Fails if a write to standard output has failed since the last check.
-    pub(crate) fn check_output(&self) -> Result {
-        self.streams.borrow_mut().out_error.take().map_or(Ok(()), |cause| Err(Cause::Output(cause).into()))
+    /// Runs a command that has no end of its own, and ends it when standard output fails.
+    pub(crate) async fn while_output_works(&self, work: impl Future<Output = Result>) -> Result {
+        tokio::select! {
+            biased;
+            cause = self.printer.next_error() => Err(Cause::Output(cause).into()),
+            outcome = work => outcome,
+        }
     }
 
     /// Writes text for people to standard output. Control characters are always escaped, because a
@@ -263,7 +265,8 @@ impl Context {
 
     /// Like [`Context::note`], but changes no command in the text.
     pub(crate) fn show(&self, text: &str) {
-        let _ = writeln!(self.streams.borrow_mut().err, "{}", escaped_lines(&self.changes.corrected(text)));
+        let line = format!("{}\n", escaped_lines(&self.changes.corrected(text)));
+        self.printer.print(Stream::Err, line.as_bytes());
     }
 
     /// Like [`Context::note`], but only if standard error is a terminal.
@@ -276,7 +279,7 @@ impl Context {
     /// If standard error is a terminal, overwrites its last line with a text of the same length.
     pub(crate) fn show_progress(&self, text: &str) {
         if self.err_is_terminal && !text.is_empty() {
-            let _ = write!(self.streams.borrow_mut().err, "{}\r", escaped(text));
+            self.printer.print(Stream::Err, format!("{}\r", escaped(text)).as_bytes());
         }
     }
 

@@ -14,8 +14,8 @@
 //! use no part (`xtask/tests/tidy/parts.rs`). `config` merges the command line with the environment
 //! and the configuration file. A command opens a `session` with one or several regions. It reads
 //! them through `session::fanout`, and changes them through `runner`. `object`, `output` and
-//! `print` turn the responses into text. Payloads come from `payload`, and manifests from
-//! `manifest`.
+//! `print` turn the responses into text, which `printer` writes. Payloads come from `payload`, and
+//! manifests from `manifest`.
 //!
 //! **Invariants:**
 //! - Standard output carries only data. Notes, warnings and errors go to standard error, and errors
@@ -50,6 +50,7 @@ mod object;
 mod output;
 mod payload;
 mod print;
+mod printer;
 mod prompt;
 mod release;
 mod resources;
@@ -80,9 +81,16 @@ pub fn main(args: ArgsOs) -> ExitCode {
     let _ = pi_runtime::process::harden();
     complete::complete_if_requested();
 
-    let args = Vec::from_iter(args);
-    let words = Vec::from_iter(args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()));
     let mut cx = Context::process();
+    cx.printer.start_thread();
+    let code = run(Vec::from_iter(args), &mut cx);
+    cx.printer.flush();
+    ExitCode::from(code)
+}
+
+/// Runs a command line, prints its errors, and returns the exit code.
+fn run(args: Vec<OsString>, cx: &mut Context) -> u8 {
+    let words = Vec::from_iter(args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()));
     cx.typed = CommandLine::new(&words, &Cli::command()).into();
 
     let has_controls = words.iter().any(|word| word.contains(pi_types::terminal::is_control));
@@ -93,29 +101,41 @@ pub fn main(args: ArgsOs) -> ExitCode {
             }
             cx.global = cli.global;
             cx.dry_run = cli.dry_run;
-            let run = |()| session::block_on(commands::run(cli.command, Cli::command, &cx));
-            config::check_path(&cx).and_then(|()| cli.target.check(&cx)).and_then(run)
+            let command = async {
+                let outcome = commands::run(cli.command, Cli::command, cx).await;
+                // After a change, only the runtime can end the process at a signal.
+                cx.printer.flushed().await;
+                outcome
+            };
+            config::check_path(cx)
+                .and_then(|()| cli.target.check(cx))
+                .and_then(|()| session::block_on(command))
         }
         Err(error) => match root::better_message(&error).or_else(|| root::meant_command(&error, &args)) {
             Some(text) => Err(Failure::usage(text)),
             // clap would repeat an invalid argument unescaped.
             None if has_controls && error.use_stderr() => {
                 cx.note(error.to_string().trim_end());
-                return ExitCode::from(EXIT_USAGE);
+                return EXIT_USAGE;
             }
             None => {
                 // clap prints help and version to standard output.
                 let _ = error.print();
-                return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { EXIT_OK });
+                return if error.use_stderr() { EXIT_USAGE } else { EXIT_OK };
             }
         },
     };
 
-    let failures = Vec::from_iter([outcome, cx.check_output()].into_iter().filter_map(Result::err));
+    let mut output = cx.check_output();
+    if cx.changes.has_any() {
+        output = output.map_err(|failure| failure.advise("This has not stopped any change"));
+    }
+
+    let failures = Vec::from_iter([outcome, output].into_iter().filter_map(Result::err));
     for failure in failures.iter().filter(|failure| !failure.is_silent()) {
         cx.error(None, failure);
     }
-    ExitCode::from(failures.first().map_or(EXIT_OK, |failure| cx.changes.exit_code(failure)))
+    failures.first().map_or(EXIT_OK, |failure| cx.changes.exit_code(failure))
 }
 
 /// Runs the command line `pi sync …` against `kubernetes` until it fails, without signals,

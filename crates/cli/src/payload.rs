@@ -303,7 +303,7 @@ fn read_password(
         ("--docker-password", Zeroizing::new(password.expose().to_owned()))
     } else if cx.interactive() {
         let remedy = "Save a key of several lines to a file, and use --docker-password-file FILE";
-        ("the prompt", prompt::hidden_line(&format!("Password for {username} at {server}: "), remedy)?)
+        ("the prompt", prompt::hidden_line(&format!("Password for {username} at {server}: "), remedy, cx)?)
     } else {
         return Err(Failure::usage("the password is missing, and there is no terminal to prompt for it")
             .advise("Use --docker-password-stdin or --docker-password-file"));
@@ -318,6 +318,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
+    use crate::printer::Printer;
 
     #[derive(Clone, Default)]
     struct Captured(Arc<Mutex<Vec<u8>>>);
@@ -336,7 +337,10 @@ mod tests {
     /// Runs `prepare` and returns the payload and stderr.
     fn prepared(args: PayloadArgs, stdin: &'static str) -> (Result<Vec<u8>, String>, String) {
         let err = Captured::default();
-        let cx = Context::with(Box::new(stdin.as_bytes()), Box::new(std::io::sink()), Box::new(err.clone()));
+        let cx = Context::with(
+            Box::new(stdin.as_bytes()),
+            Printer::new(Box::new(std::io::sink()), Box::new(err.clone())),
+        );
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let outcome = runtime.block_on(prepare(&args, Wanted::Only, None, &cx));
         let stderr = String::from_utf8(err.0.lock().unwrap().clone()).unwrap();

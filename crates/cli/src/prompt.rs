@@ -9,6 +9,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 /// How long the prompt waits for a second line, in tenths of a second.
@@ -20,7 +21,8 @@ const PASTE_END_WAIT: u8 = 20;
 const CTRL_C: u8 = 3;
 
 /// Reads one line, and refuses a paste of several. `remedy` is the advice for that error.
-pub(crate) fn hidden_line(question: &str, remedy: &str) -> Result<Zeroizing<String>> {
+pub(crate) fn hidden_line(question: &str, remedy: &str, cx: &Context) -> Result<Zeroizing<String>> {
+    cx.printer.flush();
     let line = read(question).map_err(|cause| match cause.kind() {
         io::ErrorKind::Interrupted => Failure::local("interrupted by Ctrl-C").no_effect(),
         _ => Failure::local(format!("cannot prompt on the terminal: {}", pi_client::plain(&cause))),

@@ -9,7 +9,6 @@ use pi_client::settings::{Regions, Settings, Side};
 use pi_runtime::{proxy, shutdown};
 use pi_sync::{Cluster, Frontend, Options, Rule, Rules};
 use pi_types::{RegionName, SecretName, Selector, duration};
-use tokio::sync::mpsc;
 
 use crate::config;
 use crate::context::Context;
@@ -62,7 +61,7 @@ pub(crate) async fn run(args: &SyncArgs, cx: &Context) -> Result {
     // Install the handlers first: PID 1 of a container ignores signals that it does not handle.
     let shutdown = shutdown::on_signals()
         .map_err(|cause| Failure::local(format!("cannot start: {}", pi_client::plain(&cause))))?;
-    // Force an exit after the signal: a write to a full pipe could block this thread forever.
+    // Force an exit after the signal: the last output could wait for its reader forever.
     shutdown.exit_within(shutdown::CLOSING_MAX);
 
     let proxies = proxy::Rules::new(|name| cx.var(name).map(str::to_owned));
@@ -100,12 +99,8 @@ pub(crate) async fn sync(
     let cluster = cluster.await?;
     let regions = listed_regions(cx).await?;
 
-    let (output_failed, mut failure) = mpsc::channel(1);
-    let console = Console { cx, output_failed };
-    tokio::select! {
-        ended = pi_sync::run(&options, &regions, &cluster, &console) => Ok(ended?),
-        Some(failure) = failure.recv() => Err(failure),
-    }
+    cx.while_output_works(async { Ok(pi_sync::run(&options, &regions, &cluster, &Console { cx }).await?) })
+        .await
 }
 
 /// The regions to sync, in the user's order. Asks the gateway only for `--all-regions`.
@@ -122,7 +117,6 @@ async fn listed_regions(cx: &Context) -> Result<Vec<RegionName>> {
 
 struct Console<'a> {
     cx: &'a Context,
-    output_failed: mpsc::Sender<Failure>,
 }
 
 impl Frontend for Console<'_> {
@@ -133,10 +127,6 @@ impl Frontend for Console<'_> {
 
     fn change(&self, line: &str) {
         self.cx.line(line.to_owned());
-        if let Err(failure) = self.cx.check_output() {
-            // The first failure ends the command.
-            let _ = self.output_failed.try_send(failure);
-        }
     }
 
     fn note(&self, line: &str) {

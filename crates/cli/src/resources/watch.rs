@@ -72,7 +72,8 @@ pub(super) async fn run(kind: Kind, args: &WatchArgs, cx: &Context) -> Result {
         has_header: Cell::new(args.no_headers),
     };
     let regions = stream::iter(watcher.session.regions()).map(Ok);
-    regions.try_for_each_concurrent(concurrent, |region| watcher.watch(region)).await?;
+    cx.while_output_works(regions.try_for_each_concurrent(concurrent, |region| watcher.watch(region)))
+        .await?;
     watcher.tally.take().outcome()
 }
 
@@ -120,7 +121,6 @@ impl Watcher<'_> {
                 Some(Ok((event, resource))) => {
                     let events = printed.update(Event::try_from(event).unwrap_or_default(), resource);
                     events.iter().try_for_each(|(event, resource)| self.print(event, resource))?;
-                    self.cx.check_output()?;
                 }
                 Some(Err(error)) if error.reason() == Some(reason::WATCH_TOO_OLD) => {
                     note(&format!(

@@ -1,12 +1,13 @@
 //! A command changes what its command line says, and its exit code shows whether it did.
 
+use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-use pi_test_support::Exit;
+use pi_test_support::{CommandOutput, Exit};
 
-use crate::home::{Home, two_regions};
+use crate::home::{Home, numbered_manifests, two_regions};
 
 const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password=pw";
 
@@ -17,9 +18,12 @@ fn a_closed_output_stops_no_change_and_exit_code_1_means_none() {
         // Another test's child may briefly inherit the reader of a pipe, and so keep it open.
         let (writer, _reader) = UnixStream::pair().unwrap();
         writer.shutdown(Shutdown::Write).unwrap();
-        Exit::from(
-            home.command().args(line.split(' ')).stdout(OwnedFd::from(writer)).output().unwrap().status,
-        )
+        let ran = home.command().args(line.split(' ')).stdout(OwnedFd::from(writer)).output().unwrap();
+        let CommandOutput { code, err, .. } = ran.into();
+        let is_explained =
+            err.contains("cannot write the output") && err.contains("has not stopped any change");
+        assert_eq!(is_explained, code == Exit::Partial, "{line}: {err}");
+        code
     };
     for name in ["a", "b", "c"] {
         assert_eq!(closed(&format!("secret create {name} {LOGIN} --all-regions -o json")), Exit::Partial);
@@ -30,6 +34,26 @@ fn a_closed_output_stops_no_change_and_exit_code_1_means_none() {
     assert_eq!(closed("secret delete --all --all-regions"), Exit::Partial);
     home.run("secret list --all-regions -o name").prints("");
     assert_eq!(closed("config set-context new"), Exit::Partial);
+}
+
+#[test]
+fn a_paused_reader_of_the_output_delays_no_change_and_misses_no_line() {
+    let home = two_regions();
+    let manifests = home.file("all.yaml", &numbered_manifests(1..=3), 0o600);
+
+    let (mut writer, mut reader) = UnixStream::pair().unwrap();
+    writer.set_nonblocking(true).unwrap();
+    while writer.write(&[b' '; 1024]).is_ok() {}
+    writer.set_nonblocking(false).unwrap();
+
+    let pi =
+        home.command().args(["create", "-f"]).arg(manifests).stdout(OwnedFd::from(writer)).spawn().unwrap();
+    home.run("wait secret/s3 --for=create --timeout=60s").succeeded();
+
+    let mut lines = String::new();
+    reader.read_to_string(&mut lines).unwrap();
+    assert_eq!(lines.trim_start(), "secret/s1 created\nsecret/s2 created\nsecret/s3 created\n");
+    CommandOutput::from(pi.wait_with_output().unwrap()).succeeded();
 }
 
 #[test]

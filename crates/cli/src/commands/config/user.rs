@@ -138,7 +138,7 @@ fn read_keys(
         }
         (None, _) if cx.interactive() => {
             let remedy = "Paste only the secret key, or pass a whole credential file with --from-file FILE";
-            Hidden::new(prompt::hidden_line(&format!("Secret key of {access_key}: "), remedy)?.as_str())
+            Hidden::new(prompt::hidden_line(&format!("Secret key of {access_key}: "), remedy, cx)?.as_str())
         }
         (None, _) => {
             return Err(Failure::usage("the secret key is missing").advise(
