@@ -5,20 +5,15 @@
 //! went first, all machines would get the person's password.
 
 use pi_client::secrets::Secret;
+use pi_types::Annotations;
 use pi_types::docker_config::{Address, PERSONAL_LOGINS, Personal, personal_registries, same_registry};
-use pi_types::{Annotations, Payload};
 
 use super::guard::Difference;
-use crate::failure::Result;
-use crate::object::Id;
-use crate::session::Region;
 
 /// A change of a secret's logins.
 pub(crate) struct Change<'a> {
     /// The addresses of the logins that may be a team's.
     pub addresses: &'a [&'a str],
-    /// The whole new payload.
-    pub payload: &'a Payload,
     /// The annotations that the user has given.
     pub annotations: Option<&'a Annotations>,
 }
@@ -31,38 +26,44 @@ pub(crate) struct HiddenLogin {
 }
 
 impl Change<'_> {
-    /// Finds a new login for an address that `stored` marks as personal. A change that sets the
-    /// mark itself has none.
-    pub(crate) async fn hidden_login(
-        &self,
-        region: Region<'_>,
-        id: &Id,
-        stored: &Secret,
-    ) -> Result<Option<HiddenLogin>> {
+    /// Whether the change has a login for an address that `stored` marks as personal, and does not
+    /// set the mark itself.
+    pub(crate) fn may_hide_login(&self, stored: &Secret) -> bool {
         let sets_mark = self.annotations.is_some_and(|it| it.as_map().contains_key(PERSONAL_LOGINS));
-        let marked = stored.annotations.get(PERSONAL_LOGINS).map_or("", String::as_str);
-        let is_given = |registry: &str| self.addresses.iter().any(|it| same_registry(it, registry));
-        if sets_mark || !personal_registries(marked).any(is_given) {
-            return Ok(None);
-        }
+        !sets_mark && marked(stored).any(|registry| self.has(registry))
+    }
 
-        let difference = Difference::ask(region, id, self.payload).await?;
+    fn has(&self, registry: &str) -> bool {
+        self.addresses.iter().any(|address| same_registry(address, registry))
+    }
+
+    /// Finds such a login that is new. `difference` is that of the whole new payload.
+    pub(crate) fn hidden_login(&self, stored: &Secret, difference: &Difference) -> Option<HiddenLogin> {
+        if !self.may_hide_login(stored) {
+            return None;
+        }
 
         // A region does not name an address that could be a misplaced password.
         let has_unnamed = difference.registries.iter().any(|it| Address::parse(it).is_none());
         let is_named = |registry: &str| stored.registries.iter().any(|it| same_registry(it, registry));
         let changes = |registry: &str| difference.changes(registry) || (has_unnamed && !is_named(registry));
         let (hidden, kept): (Vec<_>, Vec<_>) =
-            personal_registries(marked).partition(|registry| is_given(registry) && changes(registry));
-        Ok(hidden.first().map(|registry| HiddenLogin {
+            marked(stored).partition(|registry| self.has(registry) && changes(registry));
+
+        let Secret { region, name, .. } = stored;
+        hidden.first().map(|registry| HiddenLogin {
             why: format!(
-                "secret \"{}\" in {region} marks its login for {registry} as personal, so no machine would get \
-                 the new one",
-                id.name
+                "secret \"{name}\" in {region} marks its login for {registry} as personal, so no machine would \
+                 get the new one"
             ),
             mark: kept.join(","),
-        }))
+        })
     }
+}
+
+/// The addresses whose logins the secret marks as personal.
+fn marked(secret: &Secret) -> impl Iterator<Item = &str> {
+    personal_registries(secret.annotations.get(PERSONAL_LOGINS).map_or("", String::as_str))
 }
 
 /// The warning for a change that has stored the logins for `registries`, if one is personal.

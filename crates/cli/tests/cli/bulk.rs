@@ -110,6 +110,33 @@ fn a_new_secret_is_looked_up_once_and_a_selection_is_not_read_again() {
 }
 
 #[test]
+fn apply_compares_a_payload_once_and_writes_only_a_difference() {
+    const DRY_RUN: bool = true;
+    const WRITE: bool = false;
+
+    let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
+    let home = home_of(&fake);
+    let apply = |metadata: &str, password: &str| {
+        let payload = format!(r#"{{"auths":{{"r.test":{{"username":"bob","password":"{password}"}}}}}}"#);
+        let manifest = secret_manifest("a", &payload).replace("{name: a", &format!("{{name: a, {metadata}"));
+        let out = home.run_stdin("apply -f - --all-regions", &manifest).out;
+        let result = out.split_whitespace().last().unwrap_or("refused").to_owned();
+        (result, std::mem::take(&mut *fake.payload_updates.lock().unwrap()))
+    };
+    let unwritten = |result: &str| (result.to_owned(), vec![DRY_RUN; 2]);
+    let configured = ("configured".to_owned(), vec![DRY_RUN, DRY_RUN, WRITE, WRITE]);
+
+    assert_eq!(apply("annotations: {k: v, secrets.pi/personal-logins: other.test}", "first").0, "created");
+    // The stored secret keeps Pi's own annotation.
+    assert_eq!(apply("annotations: {k: v}", "first"), unwritten("unchanged"));
+    assert_eq!(apply("annotations: {k: w}", "first"), configured);
+    assert_eq!(apply("labels: {k: v}", "first"), configured);
+    assert_eq!(apply("labels: {k: v}", "second"), configured);
+    assert_eq!(apply("labels: {k: v}", "second"), unwritten("unchanged"));
+    assert_eq!(apply("labels: {k: v}", "${PASSWORD}"), unwritten("refused"));
+}
+
+#[test]
 fn a_region_that_is_down_gets_one_error_and_one_line_for_the_rest() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &["eu-west1"]);
     fake.fails_fast.store(true, Ordering::Relaxed);

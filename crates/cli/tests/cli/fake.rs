@@ -68,6 +68,8 @@ pub struct Fake {
     pub barrier: Arc<Mutex<Option<Arc<tokio::sync::Barrier>>>>,
     /// The number of requests to update a secret, with dry runs.
     pub updates: Arc<AtomicUsize>,
+    /// For each of those requests with a payload, whether it was a dry run.
+    pub payload_updates: Arc<Mutex<Vec<bool>>>,
     /// If set, the regions report that they cannot remember replaced logins.
     pub is_unfinalized: Arc<AtomicBool>,
     /// Each secret's replaced logins, by region, namespace and name. No update is refused for them.
@@ -345,6 +347,10 @@ impl Secrets for Fake {
         let (metadata, _, request) = request.into_parts();
         self.hold(&request.name).await;
         self.updates.fetch_add(1, Ordering::Relaxed);
+        self.payload_updates
+            .lock()
+            .unwrap()
+            .extend(request.payload.is_some().then_some(request.validate_only));
         if request.name == "stalls" && !request.validate_only && !self.hanging.swap(true, Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }

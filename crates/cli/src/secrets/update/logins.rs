@@ -13,6 +13,7 @@ use super::mode::Mode;
 use super::stored::{OldSecret, logins_of};
 use crate::failure::{Failure, Result};
 use crate::payload::{Accepted, accept, refusal};
+use crate::secrets::guard::Difference;
 use crate::secrets::personal::{self, HiddenLogin};
 use crate::session::Region;
 
@@ -133,11 +134,14 @@ impl Update<'_> {
             logins.iter().filter(|login| self.mode == Mode::Replace || !has_user(&old.logins, login));
         let addresses = Vec::from_iter(others.map(|login| login.address));
 
-        let change =
-            personal::Change { addresses: &addresses, payload: new, annotations: self.annotations.as_ref() };
+        let change = personal::Change { addresses: &addresses, annotations: self.annotations.as_ref() };
+        if !change.may_hide_login(&old.secret) {
+            return Ok(());
+        }
+
         // A whole payload needs only the role `write`, and `--merge` would make it a merge.
         let merge = if self.mode == Mode::Replace { "" } else { " --merge" };
-        match change.hidden_login(region, &self.id, &old.secret).await? {
+        match change.hidden_login(&old.secret, &Difference::ask(region, &self.id, new).await?) {
             Some(HiddenLogin { why, mark }) => Err(Failure::usage(why).no_effect().advise(format!(
                 "Store it in another secret. Or, to share it, add{merge} --annotation {PERSONAL_LOGINS}={mark}"
             ))),
