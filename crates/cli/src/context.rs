@@ -219,6 +219,13 @@ impl Context {
         self.printer.take_error().map_or(Ok(()), |cause| Err(Cause::Output(cause).into()))
     }
 
+    /// Waits until the reader has taken all output, and returns whether standard output still works.
+    /// [`Context::check_output`] then has the error.
+    pub(crate) async fn await_reader(&self) -> bool {
+        self.printer.flushed().await;
+        !self.printer.has_failed()
+    }
+
     /// Runs a command that has no end of its own, and ends it when standard output fails.
     pub(crate) async fn while_output_works(&self, work: impl Future<Output = Result>) -> Result {
         tokio::select! {

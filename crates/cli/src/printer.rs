@@ -97,9 +97,8 @@ impl Printer {
             sink.write_all(&data).and_then(|()| sink.flush())
         };
 
-        let has_failed = self.state.lock().out_error.is_some();
         match stream {
-            Stream::Out if has_failed => {}
+            Stream::Out if self.has_failed() => {}
             Stream::Out => {
                 let error = write(&self.out).err();
                 self.state.lock().out_error = error;
@@ -125,6 +124,11 @@ impl Printer {
     /// Like [`Self::flush`], but lets other tasks run.
     pub(crate) async fn flushed(&self) {
         self.find(|state| (state.unwritten_bytes == 0).then_some(())).await;
+    }
+
+    /// Whether [`Self::take_error`] would return an error.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state.lock().out_error.is_some()
     }
 
     /// Returns the error of standard output, if it has had one since the last call.

@@ -118,7 +118,7 @@ fn describe_backup(region: &InspectRegionResponse, now_ms: i64) -> String {
         Some(time_ms) => format!("{} ago", span((now_ms - time_ms).max(0))),
         None if statuses.any(|status| status.reported_backups.is_some()) => "none is stored yet".to_owned(),
         None => {
-            "unknown. The Helm chart's CronJob can report one only after the region's upgrade is finalized"
+            "unknown. In Kubernetes, the CronJob can report one only after the region's upgrade is finalized"
                 .to_owned()
         }
     }

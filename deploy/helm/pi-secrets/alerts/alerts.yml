@@ -266,7 +266,7 @@ groups:
           summary: "the scheduled backup of node {{ $labels.region }}/{{ $labels.node }} fails"
           action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md"
       - alert: PiBackupMissing
-        # A member takes its first backup immediately, not after an interval.
+        # A node takes its first backup immediately. In Kubernetes, the operator starts the first run.
         expr: >-
           pi_region_backup_last_timestamp_seconds == 0 and pi_region_backup_interval_seconds > 0
           unless on (region, node) pi_region_member == 0

@@ -5,10 +5,13 @@
 
 {{/*
 The longest time between two runs of that schedule, in seconds, rounded up to the largest unit that
-the schedule restricts. Names of days count as one day of the week, and months as one of the year.
+the schedule restricts. A schedule that skips a month counts as yearly.
 */}}
 {{- define "pi.backupEvery" -}}
-{{- $schedule := include "pi.backupSchedule" . | trim }}
+{{- $schedule := include "pi.backupSchedule" . | trim | lower }}
+{{- range $number, $day := list "sun" "mon" "tue" "wed" "thu" "fri" "sat" }}
+{{- $schedule = regexReplaceAll (printf `\b%s\b` $day) $schedule (toString $number) }}
+{{- end }}
 {{- $macros := dict "@hourly" "0 * * * *" "@daily" "0 0 * * *" "@midnight" "0 0 * * *" "@weekly" "0 0 * * 0" "@monthly" "0 0 1 * *" "@yearly" "0 0 1 1 *" "@annually" "0 0 1 1 *" }}
 {{- $fields := regexSplit `\s+` (get $macros $schedule | default $schedule) -1 }}
 {{- if eq (first $fields) "@every" }}

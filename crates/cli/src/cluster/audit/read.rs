@@ -129,7 +129,7 @@ async fn print(out: ChildStdout, cx: &Context) -> io::Result<()> {
         }
 
         cx.print(&lines);
-        if cx.has_output_failed() {
+        if !cx.await_reader().await {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
     }

@@ -58,12 +58,12 @@ pub(crate) fn check_names(file: &ClusterFile<'_>, gateway: &Gateway, present: &P
 }
 
 /// Whether `new` is no older than `old`, and keeps each of the cluster file's `hosts` that `old`
-/// has. One that keeps no name at all is probably another server's.
+/// has. If `old` has none of them, any lost name may be the one that clients use.
 fn is_renewal(old: &Description, new: &Description, hosts: &BTreeSet<String>) -> bool {
     let has = |certificate: &Description, name: &String| names::lost([name], &certificate.names).is_none();
     new.validity.not_before >= old.validity.not_before
         && hosts.iter().all(|host| !has(old, host) || has(new, host))
-        && old.names.iter().chain(&new.names).any(|name| has(old, name) && has(new, name))
+        && hosts.iter().any(|host| has(old, host))
 }
 
 pub(crate) fn refuse_dropped_region(name: &str, found: &Findings) {

@@ -129,7 +129,8 @@ impl Release<'_> {
             let holds = String::from_iter(held.iter().map(|id| format!(" --hold {id}")));
             let edit = format!(
                 "The nodes {:?} have empty volumes, or their pods cannot run. If their data still exists, get \
-                 those pods running, and repeat the command instead of a recovery. Otherwise move them to \
+                 those pods running, and repeat the command instead of a recovery. If this deploy repairs them, add \
+                 --force. Otherwise move them to \
                  `removed`, add new ids, and run {}",
                 Vec::from_iter(lost),
                 self.deploy(&holds)

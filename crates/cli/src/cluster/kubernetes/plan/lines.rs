@@ -25,19 +25,25 @@ use crate::context::Context;
 const UNLISTED_VALUES: [&str; 6] =
     ["generated", "hold", "image", "gateway.image", "gateway.replicas", "global"];
 /// The chart's values whose texts cannot be secret, without their section, such as `node`.
-const PUBLIC_VALUES: [&str; 13] = [
+const PUBLIC_VALUES: [&str; 19] = [
+    "affinity",
     "egressPorts",
     "externalService.loadBalancerSourceRanges",
     "externalService.type",
     "imagePullPolicy",
+    "imagePullSecrets",
     "nodeSelector",
     "priorityClassName",
     "resources",
     "schedule",
+    "service.loadBalancerClass",
     "service.loadBalancerSourceRanges",
     "service.type",
+    "serviceAccount.name",
     "storage",
     "storageClassName",
+    "tolerations",
+    "topologySpreadConstraints",
     "upload.image",
 ];
 /// If more objects than this have the same change, as in an installation, they are only counted.
@@ -74,11 +80,15 @@ impl Plan<'_> {
         outline.add(images("nodes", self.present_node_images(), self.nodes_image()));
         let old = gateway_image(present).map(|it| self.unpinned(it, gateway_image));
         let gateways = images("gateways", old.into_iter().collect(), gateway_image(wanted));
+        let later = if self.postpones_gateway_image() { ", but only in a run for all regions" } else { "" };
+        outline.add(gateways + later);
+    }
 
+    /// The gateways get a new image last, so a run that leaves out a region keeps the old one.
+    fn postpones_gateway_image(&self) -> bool {
         let file = self.release.file;
         let lacks_regions = file.cluster.regions.len() < file.all_regions.len();
-        let is_later = lacks_regions && self.checked.by_helm.is_some() && self.old_gateway_image().is_some();
-        outline.add(gateways + if is_later { ", but only in a run for all regions" } else { "" });
+        lacks_regions && self.checked.by_helm.is_some() && self.old_gateway_image().is_some()
     }
 
     fn add_members(&self, outline: &mut Outline) {
@@ -88,6 +98,9 @@ impl Plan<'_> {
             let members = self.release.leader.as_ref().map_or(present.nodes(), |seen| seen.voters());
             let joining = (&wanted.nodes() - &members).into_iter().map(|id| Add { id, replaces: None });
             outline.add_members(&Vec::from_iter(joining.chain(self.leaving().into_iter().map(Remove))));
+
+            let deleted = &(&wanted.nodes() & &members) - &present.nodes();
+            outline.add_steps("node", deleted.iter().map(|id| (id, "get a StatefulSet again".to_owned())));
         } else {
             // No Job changes the members during a hold.
             outline.add_steps("node", held.iter().map(|id| (id, "be held, and run no server".to_owned())));
@@ -152,7 +165,9 @@ impl Plan<'_> {
         outline.add_steps("node", nodes.keys().map(|id| (id, restart.to_owned())));
 
         if wanted.gateways().is_some_and(|it| self.gets_new_template(it)) {
-            outline.add(format!("the gateways {} restart, one at a time", outline.will));
+            let condition =
+                if self.postpones_gateway_image() { ", if more than their image changes" } else { "" };
+            outline.add(format!("the gateways {} restart, one at a time{condition}", outline.will));
         } else if nodes.is_empty() && has_job && !sets.is_empty() && self.checked.by_helm.is_some() {
             outline.add("no server restarts");
         }
