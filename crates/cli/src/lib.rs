@@ -103,7 +103,11 @@ fn run(args: Vec<OsString>, cx: &mut Context) -> u8 {
             cx.dry_run = cli.dry_run;
             let command = async {
                 let outcome = commands::run(cli.command, Cli::command, cx).await;
-                // After a change, only the runtime can end the process at a signal.
+                // The report of a change must reach its reader, unless the user insists.
+                if cx.changes.has_any() {
+                    cx.changes.protect(cx.printer.flushed()).await;
+                }
+                // After `protect`, only the runtime can end the process at a signal.
                 cx.printer.flushed().await;
                 outcome
             };
