@@ -81,6 +81,8 @@ pub struct Report {
     pub torn_bytes: u64,
     /// Incidents for the auditor: truncations, dropped records and refused accesses.
     pub notes: Vec<String>,
+    /// Whether one of those incidents has dropped or changed records.
+    pub has_loss: bool,
 }
 
 impl Report {
@@ -381,6 +383,7 @@ impl<'a> Walk<'a> {
     fn note(&mut self, Record { time, action, detail, .. }: &Record) {
         let sequence = self.report.head.sequence;
         let number = |name: &str| detail[name].as_u64().unwrap_or(0);
+        self.report.has_loss |= matches!(action.as_str(), "audit_differs_from_anchor" | "audit_lost");
         let mut note = |text: String| self.report.notes.push(format!("record {sequence}, {time}: {text}"));
         match action.as_str() {
             "audit_started" | "audit_recovered" => {

@@ -21,6 +21,8 @@ pub struct Listing {
     pub witnesses: Vec<Witness>,
     /// Each directory or file that could not be read, with the cause.
     pub unreadable: Vec<String>,
+    /// Whether the installed node's setting `audit.enabled` is false.
+    pub is_turned_off: bool,
 }
 
 /// A node's audit trail.
@@ -105,6 +107,8 @@ pub struct Verdict {
     pub damage: Option<String>,
     /// Incidents that a whole trail reports about itself, such as dropped records.
     pub notes: Vec<String>,
+    /// Whether one of those incidents has dropped or changed records.
+    pub has_loss: bool,
     /// Whether a search for a secret can miss records, because another key has hashed their names.
     pub has_other_key: bool,
 }

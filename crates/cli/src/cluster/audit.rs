@@ -104,12 +104,13 @@ pub(super) async fn print(mut survey: Survey<'_>, args: &AuditArgs, cx: &Context
     let mut tally = Tally::default();
     let (mut is_damaged, mut has_gap) = (false, false);
 
-    // With --node, the other places would only have added their heads.
+    // With --node, the other places may have had only heads, so their failures are warnings.
     let is_enough = !args.nodes.is_empty()
         && file.cluster.regions.values().all(|region| missing(&survey, region, args).is_empty());
     for failure in std::mem::take(&mut survey.failures) {
         if is_enough {
             cx.warn(&failure.to_string());
+            has_gap = true;
         } else {
             tally.record::<()>(cx, None, Err(failure));
         }

@@ -19,7 +19,7 @@ fn status_exits_with_0_if_healthy_and_4_on_an_alarm() {
          1      leader     3      100    100       0          0     120GiB      none          working   healthy   0.1.0     h1:7102\n\
          2      follower   3      100    100       0          0     120GiB      none          working   healthy   0.1.0     h2:7102\n\
          3      follower   3      90     90        0          10    120GiB      none          working   healthy   0.1.0     h3:7102\n\
-         Last scheduled backup: unknown. The Helm chart's CronJob can report one only after the region's upgrade is finalized\n",
+         Last scheduled backup: unknown. In Kubernetes, the CronJob can report one only after the region's upgrade is finalized\n",
     );
     let ran = home.pi(&["cluster", "status", "-r", "eu-west1"]);
     assert_eq!((ran.code, ran.err.as_str()), (Exit::Alarmed, ""));

@@ -90,7 +90,8 @@ pub(crate) fn check(file: &Path, request: &Request) -> Result<Verdict> {
     let verdict = Verdict { has_end, has_other_key, ..Verdict::default() };
     Ok(match stream.finish() {
         Ok(report) => {
-            Verdict { first: report.first, last: report.head.sequence, notes: report.notes, ..verdict }
+            let (first, last) = (report.first, report.head.sequence);
+            Verdict { first, last, notes: report.notes, has_loss: report.has_loss, ..verdict }
         }
         Err(damage) => Verdict { damage: Some(damage.to_string()), ..verdict },
     })

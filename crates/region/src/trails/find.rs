@@ -38,7 +38,8 @@ pub(crate) fn list(config: Option<&Path>, path: &Path) -> Listing {
     // The default directory of the trail may be a link to another disk.
     let linked = data_dir.as_ref().and_then(|dir| dir.join("audit").canonicalize().ok());
 
-    let (mut listing, mut paths) = (Listing::default(), BTreeSet::new());
+    let is_turned_off = setting(&config, "audit.enabled").and_then(toml::Value::as_bool) == Some(false);
+    let (mut listing, mut paths) = (Listing { is_turned_off, ..Listing::default() }, BTreeSet::new());
     let given = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     for root in [Some(given), data_dir.clone(), linked, configured("audit.dir")].into_iter().flatten() {
         walk(root, DEPTH_MAX, &mut paths, &mut listing.unreadable);
@@ -68,7 +69,9 @@ pub(super) fn files(trail: &Path) -> io::Result<Vec<PathBuf>> {
     if trail.is_file() {
         return Ok(vec![trail.to_owned()]);
     }
-    Ok(pi_audit::files::segments(trail)?.into_iter().map(|segment| segment.path).collect())
+    // This may run as root, so a link that the node's user has made must not lead to another file.
+    let segments = pi_audit::files::segments(trail)?.into_iter().map(|segment| segment.path);
+    Ok(segments.filter(|path| !path.is_symlink()).collect())
 }
 
 /// Adds `path` and the directories below it. It follows no link.

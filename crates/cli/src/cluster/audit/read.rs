@@ -136,7 +136,7 @@ async fn print(out: ChildStdout, cx: &Context) -> io::Result<()> {
 }
 
 fn report(found: &Found, request: &Request, verdict: Verdict, cx: &Context) -> Outcome {
-    let Verdict { first, last, damage, notes, has_other_key, .. } = verdict;
+    let Verdict { first, last, damage, notes, has_loss, has_other_key, .. } = verdict;
     let (label, name) = (found.label(), &request.name);
     if let Some(damage) = damage {
         cx.error(Some(&label), &Failure::local(format!("the audit trail failed verification:\n{damage}")));
@@ -150,12 +150,15 @@ fn report(found: &Found, request: &Request, verdict: Verdict, cx: &Context) -> O
     };
     cx.show(&format!("{label}: whole, records {first} to {last} in {name}; {proof}"));
 
-    let skipped = notes.len().saturating_sub(NOTES_MAX);
+    let skipped = if has_loss { 0 } else { notes.len().saturating_sub(NOTES_MAX) };
     if skipped > 0 {
         cx.show(&format!("note: {label}: {skipped} earlier notes are left out"));
     }
     notes[skipped..].iter().for_each(|note| cx.show(&format!("note: {label}: {note}")));
 
+    if has_loss {
+        cx.warn(&format!("{label}: the node has lost records, as the notes above say"));
+    }
     if found.place.old_config.is_some() {
         cx.warn_once(&format!(
             "{} has an earlier release, which cannot show the trails of earlier nodes, or confirm that the last \
@@ -169,5 +172,9 @@ fn report(found: &Found, request: &Request, verdict: Verdict, cx: &Context) -> O
              the one in `keys` (/usr/share/doc/pi-secrets/operating/audit.md#search-as-an-operator)"
         ));
     }
-    if has_other_key || found.place.old_config.is_some() { Outcome::Warned } else { Outcome::Whole }
+    if has_loss || has_other_key || found.place.old_config.is_some() {
+        Outcome::Warned
+    } else {
+        Outcome::Whole
+    }
 }

@@ -71,6 +71,12 @@ impl<'a> Survey<'a> {
         for cause in listing.unreadable {
             self.fail(&place.name, Failure::local(format!("cannot read {cause}")));
         }
+        if listing.is_turned_off {
+            self.fail(
+                &place.name,
+                Failure::local("the node's audit trail is turned off, so it lacks the latest requests"),
+            );
+        }
         self.witnesses.extend(listing.witnesses.into_iter().map(|witness| (place.name.clone(), witness)));
 
         let before = self.found.len();
@@ -120,7 +126,7 @@ pub(crate) fn old_listing(node: InstalledNode, heads: Option<Printed>) -> Listin
     let witness =
         Witness { region: node.region.clone(), node: node.id, group: None, is_installed: true, heads };
     let trail = Trail { region: node.region, node: node.id, group: None, path: String::new(), names: None };
-    Listing { trails: vec![trail], witnesses: vec![witness], unreadable: Vec::new() }
+    Listing { trails: vec![trail], witnesses: vec![witness], ..Listing::default() }
 }
 
 /// Whether a witness's head of a node belongs to this trail of that node.

@@ -248,9 +248,9 @@ impl Plan<'_> {
         let task = |id| {
             format!(
                 "Only the volume of node {id} has its audit trail. Before you delete that volume, save the trail: \
-                 `pi cluster audit -f {} -r {} --node {id} >node-{id}.jsonl`",
+                 `pi cluster audit -f {} -r {name} --node {id} >{name}-node-{id}.jsonl`",
                 file.quoted_path(),
-                region.name
+                name = region.name
             )
         };
         objects.nodes().intersection(&region.removed).map(task).collect()

@@ -389,8 +389,8 @@ impl Restore<'_> {
         let ids = Vec::from_iter(old.map(|id| id.to_string())).join(",");
         if !ids.is_empty() {
             tasks.push(format!(
-                "Only the old nodes' volumes have their audit trails, which `pi cluster audit -f {path} -r {name}` \
-                 prints. When you have saved those, and do not need the old data, delete the volumes, which keep even \
+                "Only the old nodes' volumes have their audit trails. Save each one: `pi cluster audit -f {path} -r {name} \
+                 --node ID >{name}-node-ID.jsonl`. When you have saved those, and do not need the old data, delete the volumes, which keep even \
                  purged payloads: {}",
                 kubectl.advice(&format!("delete pvc,secret -l 'secrets.pi/node in ({ids})'"))
             ));

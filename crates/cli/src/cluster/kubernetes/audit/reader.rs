@@ -15,7 +15,7 @@ use super::super::causes::{self, Kind};
 use super::super::kubectl::Kubectl;
 use super::super::objects::{Objects, POD, STATEFUL_SET};
 use super::VOLUME;
-use crate::cluster::workload::{CONFIG_ANNOTATION, is_ready, items, name_of, pod_spec, text};
+use crate::cluster::workload::{CONFIG_ANNOTATION, is_ready, is_terminating, items, name_of, pod_spec, text};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -52,7 +52,7 @@ impl Readers {
 
         // A volume attaches to one machine, so a reader elsewhere would keep its node from starting.
         if sets.contains_key(&id) {
-            let pod = objects.of_nodes(POD).remove(&id);
+            let pod = objects.of_nodes(POD).remove(&id).filter(|pod| !is_terminating(pod));
             let machine = pod.and_then(|pod| pod["spec"]["nodeName"].as_str()).ok_or_else(|| {
                 Failure::local(format!("node {id} has no pod on a machine"))
                     .advise("Repeat the command when it has one, or when you have replaced the node")

@@ -8,6 +8,8 @@ use pi_e2e::files::{paths_below, root};
 /// A valid value for each placeholder that cannot be a number.
 const SAMPLES: &[(&str, &str)] = &[
     ("--hold ID", "--hold 1"),
+    ("--node ID{hosts}", "--node 1"),
+    ("--node ID", "--node 1"),
     ("cluster {verb} -r {self}", "cluster add-node"),
     ("rotate {} {} {}", "rotate ca add FILE"),
     ("pi {path}", "pi version"),

@@ -41,7 +41,7 @@ async fn the_trails_of_removed_nodes_are_printed_and_verified_and_each_gap_has_a
     // Node 4 takes the machine of node 2, and the machine of node 3 leaves the file.
     cluster.write_file(&format!("nodes = {{ 1 = '@1', 4 = '@2' }}\nremoved = [2, 3]\n{SETTINGS}")).unwrap();
     let host = format!("--host {}", cluster.host(3));
-    let save = format!("audit -f cluster.toml -r us-central1 --node 3 {host} >node-3.jsonl`");
+    let save = format!("audit -f cluster.toml -r us-central1 --node 3 {host} >us-central1-node-3.jsonl`");
     assert_has(&run(&machines, "deploy", Exit::Success).await, &[&save]);
     machines.systemctl(3, "disable --now pi-region");
 
@@ -67,7 +67,7 @@ async fn the_trails_of_removed_nodes_are_printed_and_verified_and_each_gap_has_a
     let ran = audit(&machines, copy, Exit::Partial).await;
     assert_eq!(column(&ran, "node"), [2, 3, 4]);
     assert_has(&ran.err, &["cannot connect with ssh", "error: node 1 of us-central1: "]);
-    audit(&machines, "--node 2", Exit::Success).await;
+    audit(&machines, "--node 2", Exit::Warned).await;
     drop(down);
 
     // Like `kubectl exec`, this login loses the end of a trail, and exits with 0.
