@@ -1,4 +1,4 @@
-//! `pi cluster audit` on machines: asks the nodes' machines, and those of `--host`, for their trails.
+//! `pi cluster audit` on machines: asks the nodes' machines and those of `--host` for their trails.
 
 use std::collections::BTreeSet;
 

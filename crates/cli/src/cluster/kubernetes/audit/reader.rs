@@ -50,7 +50,7 @@ impl Readers {
         })?;
         let mut job = self.job(id, name_of(claim), template);
 
-        // A volume attaches to one machine, so a reader elsewhere would keep its node from starting.
+        // A volume attaches to one machine, so a reader elsewhere would keep its node down.
         if sets.contains_key(&id) {
             let pod = objects.of_nodes(POD).remove(&id).filter(|pod| !is_terminating(pod));
             let machine = pod.and_then(|pod| pod["spec"]["nodeName"].as_str()).ok_or_else(|| {

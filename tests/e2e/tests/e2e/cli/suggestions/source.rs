@@ -10,6 +10,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("--hold ID", "--hold 1"),
     ("--node ID{hosts}", "--node 1"),
     ("--node ID", "--node 1"),
+    ("--host {host}", "--host 10.0.0.1"),
     ("cluster {verb} -r {self}", "cluster add-node"),
     ("rotate {} {} {}", "rotate ca add FILE"),
     ("pi {path}", "pi version"),
