@@ -78,7 +78,7 @@ pub(crate) struct Outlet<A> {
     call: Call,
     permit: WatchPermit,
     sender: mpsc::Sender<A>,
-    /// The other end of `sender`, from which a displaced watch takes its messages back.
+    /// The other end of `sender`, from which an ended watch takes its unsent messages back.
     queued: Weak<Mutex<mpsc::Receiver<A>>>,
     reason: oneshot::Sender<Status>,
     /// On tokio's clock. If the system clock lagged behind it, as in simulation, a watch would spin
@@ -178,8 +178,8 @@ impl<A: Message> Outlet<A> {
 
     /// Sends the final status, unless the watcher has disconnected.
     pub(crate) fn close(self, ended: Result<(), End>) {
-        // The budget no longer counts these messages, and the watcher may never take them.
-        if self.permit.check().is_err()
+        // The budget will no longer count these messages, and the watcher may never take them.
+        if self.permit.has_unsent()
             && let Some(queued) = self.queued.upgrade()
         {
             let mut queued = queued.lock();

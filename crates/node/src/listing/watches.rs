@@ -123,6 +123,10 @@ impl WatchPermit {
         }
     }
 
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
     /// Fails if another watch has taken this one's permit.
     pub(super) fn check(&self) -> Result<()> {
         self.displaced.get().map_or(Ok(()), |error| Err(error.clone().into()))
