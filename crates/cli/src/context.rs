@@ -219,7 +219,7 @@ impl Context {
         self.printer.take_error().map_or(Ok(()), |cause| Err(Cause::Output(cause).into()))
     }
 
-    /// Waits until the reader has taken all output, and returns whether standard output still works.
+    /// Waits until the reader has all output, and returns whether standard output still works.
     /// [`Context::check_output`] then has the error.
     pub(crate) async fn await_reader(&self) -> bool {
         self.printer.flushed().await;

@@ -57,7 +57,7 @@ pub(crate) struct Region {
     pub(crate) token_full: Refusal,
     /// The open streams, except kubelets' watches.
     streams: Streams,
-    /// Kubelets' watches have their own limit, so that they and tenants cannot crowd each other out.
+    /// Kubelets' watches have their own limit, so they and tenants cannot crowd each other out.
     machine_watches: Streams,
     /// The metrics of the region's requests. The first request creates them.
     pub(crate) counts: OnceLock<Arc<Requests>>,
