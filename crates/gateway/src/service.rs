@@ -225,10 +225,9 @@ impl Gateway {
             };
         };
 
-        let streams = region.streams_of(call.path.path());
-        let stream = (call.answer_kind() == AnswerKind::Stream).then(|| Arc::clone(&streams.permits));
+        let stream = (call.answer_kind() == AnswerKind::Stream).then(|| Arc::clone(&region.streams));
         let Ok(stream) = stream.map(Semaphore::try_acquire_owned).transpose() else {
-            return streams.full.response();
+            return region.streams_full.response();
         };
 
         let mut answer = forward(call, Duration::from_millis(self.config.nodes.unavailable_after_ms)).await;
