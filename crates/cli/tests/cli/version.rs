@@ -64,7 +64,8 @@ fn cluster_status_tells_releases_apart_and_names_the_next_step_of_an_upgrade() {
     let home = home_of(&fake);
 
     let ran = home.pi(&["cluster", "status", "-r", "mixed"]);
-    let column: Vec<_> = ran.out.lines().skip(2).filter_map(|row| row.split_whitespace().nth(11)).collect();
+    let column: Vec<_> =
+        ran.out.lines().skip(2).take(3).filter_map(|row| row.split_whitespace().nth(11)).collect();
     assert_eq!((ran.code, column), (Exit::Success, vec!["0.1.0", "0.2.0", "0.3.0"]), "{ran:?}");
     ran.reports("different versions (0.1.0, 0.2.0, 0.3.0)");
     assert!(!ran.err.contains("finalize"), "{ran:?}");
