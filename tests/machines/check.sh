@@ -95,7 +95,7 @@ sudo() { # apt-get install --yes PACKAGE…
 # gateways' names.
 guides=$work/guides
 cp -r "$here/../../docs/operating" "$guides"
-cp "$here/../../docs"/{install.md,rare-cases.md,reference/machines.md,reference/members.md} "$guides"
+cp "$here/../../docs"/{install.md,rare-cases.md,reference/machines.md,reference/outside-ca.md} "$guides"
 sed -i 's/pi\.example\.com/10.0.0.10/g; s/pi2\.example\.com/10.0.0.9/g; s/retired-ID/retired-$key_id/' "$guides"/*.md
 
 # blocks KIND PAGE HEADING [NUMBER…]: prints the `commands` of a section as a script, or the `output`

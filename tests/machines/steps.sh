@@ -26,26 +26,26 @@ as_alice pi secret delete "s$(tail -n 1 "$work/acknowledged")"
 
 # The node that restores and one of the others get a new disk, which belongs to root.
 on 'systemctl stop pi-region; cd /var/lib/pi-region; find . -mindepth 1 -delete; mkdir lost+found; chown root: .; chmod 755 .' 1 2
-for refused in "$(commands members.md 'Restore with unchanged' 1 4)" "$(commands members.md 'Restore with unchanged' 5)"; do
+for refused in "$(commands outside-ca.md 'Restore with unchanged' 1 4)" "$(commands outside-ca.md 'Restore with unchanged' 5)"; do
     fails on "$refused" 1
     shows 'chown -R pi-region'
 done
-on "$(commands members.md 'Restore with unchanged' 2)" 1 2 3
-on "$(commands members.md 'Restore with unchanged' 1 4)" 1
-on "$(commands members.md 'Restore with unchanged' 5)" 2 3
-on "$(commands members.md 'Restore with unchanged' 6)" 1 2 3
+on "$(commands outside-ca.md 'Restore with unchanged' 2)" 1 2 3
+on "$(commands outside-ca.md 'Restore with unchanged' 1 4)" 1
+on "$(commands outside-ca.md 'Restore with unchanged' 5)" 2 3
+on "$(commands outside-ca.md 'Restore with unchanged' 6)" 1 2 3
 await_health
 no_write_is_lost
 
 # A second run leaves the region running, with a write that the backup lacks.
 writes 1
-on "set +e; $(commands members.md 'Restore with unchanged' 2); systemctl is-active pi-region" 1 2 3
-fails on "$(commands members.md 'Restore with unchanged' 1 4)" 1
+on "set +e; $(commands outside-ca.md 'Restore with unchanged' 2); systemctl is-active pi-region" 1 2 3
+fails on "$(commands outside-ca.md 'Restore with unchanged' 1 4)" 1
 shows "it holds a node's data"
 fails on "$(commands backups.md 'A majority is lost' 4 6)" 1
 shows 'is locked'
 pulls 1 || fail "a second run has lost a write"
-on "$(commands members.md 'Restore with unchanged' 7); [ ! -e /var/lib/pi-region/.before-restore ]" 1 2 3
+on "$(commands outside-ca.md 'Restore with unchanged' 7); [ ! -e /var/lib/pi-region/.before-restore ]" 1 2 3
 ok "a restore with unchanged ids brings a deleted secret back onto new disks"
 
 follow backups.md 'Restore a region' 1

@@ -19,7 +19,7 @@ const PAGES: [&str; 12] = [
     "docs/operating/regions.md",
     "docs/operating/sealing.md",
     "docs/reference/helm.md",
-    "docs/reference/members.md",
+    "docs/reference/outside-ca.md",
 ];
 
 /// The first block below this `##` heading that contains `text`. It loses the indentation of a

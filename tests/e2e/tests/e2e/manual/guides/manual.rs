@@ -27,7 +27,7 @@ const FOLLOWED: &[&str] = &[
     "pulling/login.md",
     "rotating.md",
     "rotating-on-a-schedule.md",
-    "history.md",
+    "undoing.md",
     "leaked.md",
     "api.md",
     "operating/api-credentials.md",
@@ -71,7 +71,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/scaling.md", "further machines: see `tests/machines/check.sh`"),
 ];
 
-const OUTSIDE_CA: &str = "docs/reference/members.md";
+const OUTSIDE_CA: &str = "docs/reference/outside-ca.md";
 
 /// The password that the tutorial leaves in `regcred`.
 pub const PASSWORD: &str = "new";

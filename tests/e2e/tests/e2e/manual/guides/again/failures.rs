@@ -120,7 +120,7 @@ fn setting_data_aside_survives_failed_commands() {
     // `restored` stands for the new data. A later run must neither move it nor stop its node.
     assert_survives(
         "disk=~/machines/127.0.0.1/var/lib/pi-region; cp -a $disk ~/data",
-        &blocks("docs/reference/members.md", "Restore with unchanged ids")[1..=1],
+        &blocks("docs/reference/outside-ca.md", "Restore with unchanged ids")[1..=1],
         "systemctl mkdir chown pi-region find mv",
         "diff -r -x heads.jsonl ~/data $disk/.before-restore
         if [ -e $disk/restored ]; then test ! -e ~/stopped; else rm ~/stopped; touch $disk/restored; fi",
