@@ -55,7 +55,7 @@ async fn pull(node: &Harness, namespace: &str, path: &str) -> String {
     found.username
 }
 
-/// Has one secret in the namespace `small`, and many in `large`.
+/// Has one secret in the namespace `small`, and many in `large`. No request has read any yet.
 async fn with_secrets() -> Harness {
     let node = start(40_000).await;
     create(&node, "small", "own", "app").await;
@@ -63,7 +63,7 @@ async fn with_secrets() -> Harness {
         create(&node, "large", &format!("s{number}"), &format!("{number}-app")).await
     })
     .await;
-    node
+    restart_and_settle(node, MANY + 1).await
 }
 
 async fn restart(node: Harness) -> Harness {
@@ -72,12 +72,25 @@ async fn restart(node: Harness) -> Harness {
     node
 }
 
+/// Restarts a node with this many secrets. A new leader reads them all twice in the background, to
+/// find those without a summary. That ends here, so that it counts for no measured action.
+async fn restart_and_settle(node: Harness, secrets: usize) -> Harness {
+    let before = node.store.records_read();
+    let node = restart(node).await;
+
+    let read = || async { node.store.records_read() - before };
+    wait_for("read its secrets twice", read, |read| *read >= 2 * secrets as u64).await;
+    node
+}
+
 #[tokio::test]
 async fn a_pull_reads_only_its_own_namespace() {
     let node = with_secrets().await;
+    assert_eq!(pull(&node, "small", "app").await, "own");
 
     // More changes than the tenant's feed holds.
-    for_each(130, async |number| {
+    const DELETED: usize = 130;
+    for_each(DELETED, async |number| {
         let request = DeleteRequest { namespace: "large".into(), ..delete_request(&format!("s{number}")) };
         node.secrets().delete(tenant("acme", request)).await.unwrap()
     })
@@ -85,7 +98,7 @@ async fn a_pull_reads_only_its_own_namespace() {
     let after_deletions = reads(&node, async { assert_eq!(pull(&node, "small", "app").await, "own") }).await;
     assert!(after_deletions < READS_MAX, "{after_deletions} records");
 
-    let node = restart(node).await;
+    let node = restart_and_settle(node, MANY + 1 - DELETED).await;
     let after_restart = reads(&node, async { assert_eq!(pull(&node, "small", "app").await, "own") }).await;
     assert!(after_restart < READS_MAX, "{after_restart} records");
 
@@ -97,7 +110,7 @@ async fn a_pull_reads_only_its_own_namespace() {
 
 #[tokio::test]
 async fn a_write_takes_one_step_and_a_small_namespace_loses_no_warning() {
-    let node = restart(with_secrets().await).await;
+    let node = with_secrets().await;
     let warnings = create(&node, "small", "second", "app").await;
     assert!(warnings[0].starts_with("secret \"own\" also has a login"), "{warnings:?}");
 
