@@ -119,14 +119,26 @@ pub(super) async fn print(mut survey: Survey<'_>, args: &AuditArgs, cx: &Context
     for region in file.cluster.regions.values() {
         for node in missing(&survey, region, args) {
             let label = format!("node {node} of {}", region.name);
-            if region.removed.contains(&node) {
+            let cause = if !region.removed.contains(&node) {
+                "found no trail. Unless an error above explains that, it is turned off or was deleted".into()
+            } else if args.nodes.contains(&node) {
+                format!("found no trail of this removed node. {}", where_else(file))
+            } else {
                 cx.warn(&format!("found no trail of the removed {label}. {}", where_else(file)));
                 has_gap = true;
-            } else {
-                let cause =
-                    "found no trail. Unless an error above explains that, it is turned off or was deleted";
-                tally.record::<()>(cx, Some(&label), Err(Failure::local(cause)));
-            }
+                continue;
+            };
+            tally.record::<()>(cx, Some(&label), Err(Failure::local(cause)));
+        }
+
+        for node in survey.unlisted(region).into_iter().filter(|_| args.nodes.is_empty()) {
+            cx.warn(&format!(
+                "found no trail of node {node} of {}, which the other nodes know, but {} lacks. Get the latest \
+                 version of that file. If the node has left, add it to `removed`",
+                region.name,
+                file.path.display()
+            ));
+            has_gap = true;
         }
     }
 

@@ -1,5 +1,7 @@
 //! Collects the trails and the heads that machines, volumes and copies have, and matches them.
 
+use std::collections::BTreeSet;
+
 use pi_cluster_file::Region;
 use pi_cluster_file::restore::InstalledNode;
 use pi_cluster_file::trails::{Head, Listing, Trail, Witness};
@@ -99,6 +101,17 @@ impl<'a> Survey<'a> {
 
     pub(super) fn has(&self, region: &Region, node: u64) -> bool {
         self.found.iter().any(|found| found.region == region.name && found.trail.node == node)
+    }
+
+    /// The nodes without a trail that the cluster file lacks, although installed nodes have their
+    /// heads.
+    pub(super) fn unlisted(&self, region: &Region) -> BTreeSet<u64> {
+        let witnesses = self.witnesses.iter().map(|(_, witness)| witness);
+        let installed = witnesses.filter(|it| it.is_installed && it.region == region.name.as_str());
+        let is_listed = |node: &u64| region.nodes.contains_key(node) || region.removed.contains(node);
+
+        let known = installed.flat_map(|witness| &witness.heads).map(|head| head.node);
+        known.filter(|node| !is_listed(node) && !self.has(region, *node)).collect()
     }
 
     /// Removes the trails of the wanted nodes, in the order of regions and ids, with their heads.

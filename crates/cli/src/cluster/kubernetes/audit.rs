@@ -6,15 +6,15 @@ mod reader;
 use std::process::Stdio;
 
 use futures::future::join_all;
+use pi_cluster_file::Region;
 use pi_cluster_file::phrases::USAGE_ERROR;
 use pi_cluster_file::trails::Listing;
-use pi_types::RegionName;
 use serde_json::Value;
 
 use self::reader::Readers;
 use super::kubectl::NODE_CONFIG;
 use super::objects::{CLAIM, POD};
-use super::{interrupt, place};
+use super::{interrupt, keys, place};
 use crate::cluster::audit::survey::{Place, Survey, old_listing};
 use crate::cluster::audit::{self, AuditArgs};
 use crate::cluster::file::ClusterFile;
@@ -45,7 +45,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &AuditArgs, cx: &Context) 
     };
     let work = async {
         for (region, readers) in &regions {
-            if let Err(failure) = ask_region(&region.name, readers, args, &mut survey, cx).await {
+            if let Err(failure) = ask_region(file, region, readers, args, &mut survey, cx).await {
                 survey.fail(region.name.as_str(), failure);
             }
         }
@@ -66,7 +66,8 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &AuditArgs, cx: &Context) 
 }
 
 async fn ask_region(
-    region: &RegionName,
+    file: &ClusterFile<'_>,
+    region: &Region,
     readers: &Readers,
     args: &AuditArgs,
     survey: &mut Survey<'_>,
@@ -74,6 +75,11 @@ async fn ask_region(
 ) -> Result {
     let kubectl = &readers.kubectl;
     let objects = &kubectl.objects().await?;
+    // Another installation may have a region of this name. Only the directory `keys` can show that.
+    if !file.known_cas().is_empty() {
+        keys::check_same_installation(file, region, kubectl, objects, &keys::installed_cas(kubectl).await?)?;
+    }
+
     let mut running = objects.of_nodes(POD);
     running
         .retain(|_, pod| !is_terminating(pod) && (runs_node(pod) || is_held(&pod["spec"]) && is_ready(pod)));
@@ -101,7 +107,7 @@ async fn ask_region(
 
     for (name, answer) in of_pods.into_iter().chain(of_volumes) {
         // The regions' objects have the same names.
-        let name = format!("{region}/{name}");
+        let name = format!("{}/{name}", region.name);
         match answer {
             Ok(Answer { pod, listing, old_config }) => {
                 let command = async |words: &[&str]| kubectl.pi_region_command(&pod, words, Stdio::null());

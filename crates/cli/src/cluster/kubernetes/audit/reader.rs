@@ -48,7 +48,7 @@ impl Readers {
             Failure::local("the namespace has no node's StatefulSet, whose image could read the volume")
                 .advise("Deploy or restore the region first")
         })?;
-        let mut job = self.job(id, name_of(claim), template);
+        let mut job = job(id, name_of(claim), template, &self.run, self.lifetime_s());
 
         // A volume attaches to one machine, so a reader elsewhere would keep its node down.
         if sets.contains_key(&id) {
@@ -114,61 +114,91 @@ impl Readers {
             }
         }
     }
+}
 
-    /// The Job of a reader. It has the image, the user and the machines of the StatefulSet `set`,
-    /// so the namespace's policies accept it as they accept the nodes.
-    fn job(&self, id: u64, claim: &str, set: &Value) -> Value {
-        let node = pod_spec(set);
-        let is_own = |it: &&Value| ["node", "held"].contains(&text(&it["name"]));
-        let container = items(&node["containers"]).find(is_own).unwrap_or(&Value::Null);
+/// The Job of a reader. It has the image, the user and the machines of the StatefulSet `set`,
+/// so the namespace's policies accept it as they accept the nodes.
+fn job(id: u64, claim: &str, set: &Value, run: &str, lifetime_s: u64) -> Value {
+    let node = pod_spec(set);
+    let is_own = |it: &&Value| ["node", "held"].contains(&text(&it["name"]));
+    let container = items(&node["containers"]).find(is_own).unwrap_or(&Value::Null);
 
-        let mut metadata = set["spec"]["template"]["metadata"].clone();
-        for (kind, name) in [("labels", Kubernetes::NODE_LABEL), ("annotations", CONFIG_ANNOTATION)] {
-            metadata[kind].as_object_mut().and_then(|entries| entries.remove(name));
-        }
-        metadata["labels"]["app"] = APP.into();
-        metadata["labels"][RUN_LABEL] = self.run.as_str().into();
+    let mut metadata = set["spec"]["template"]["metadata"].clone();
+    for (kind, name) in [("labels", Kubernetes::NODE_LABEL), ("annotations", CONFIG_ANNOTATION)] {
+        metadata[kind].as_object_mut().and_then(|entries| entries.remove(name));
+    }
+    metadata["labels"]["app"] = APP.into();
+    metadata["labels"][RUN_LABEL] = run.into();
 
-        let reader = json!({
-            "name": "held",
-            "command": ["pi-region", "pod", "hold"],
-            "image": container["image"],
-            "imagePullPolicy": container["imagePullPolicy"],
-            "securityContext": container["securityContext"],
-            "terminationMessagePolicy": "FallbackToLogsOnError",
-            "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": container["resources"]["limits"]},
-            "volumeMounts": [
-                {"name": "data", "mountPath": VOLUME, "readOnly": true},
-                {"name": "tmp", "mountPath": "/tmp"},
-            ],
-        });
-        let pod = json!({
-            "containers": [reader],
-            "volumes": [
-                {"name": "data", "persistentVolumeClaim": {"claimName": claim, "readOnly": true}},
-                // After a power cut, the heads are read from a repaired copy of the database's log.
-                {"name": "tmp", "emptyDir": {}},
-            ],
-            "restartPolicy": "Never",
-            "automountServiceAccountToken": false,
-            "enableServiceLinks": false,
-            "terminationGracePeriodSeconds": 1,
-            "securityContext": node["securityContext"],
-            "imagePullSecrets": node["imagePullSecrets"],
-            "nodeSelector": node["nodeSelector"],
-            "tolerations": node["tolerations"],
-            "affinity": {"nodeAffinity": node["affinity"]["nodeAffinity"]},
-        });
-        json!({
-            "apiVersion": "batch/v1",
-            "kind": "Job",
-            "metadata": {"name": format!("{APP}-{id}-{}", self.run), "labels": metadata["labels"]},
-            "spec": {
-                "backoffLimit": 0,
-                "activeDeadlineSeconds": self.lifetime_s(),
-                "ttlSecondsAfterFinished": 0,
-                "template": {"metadata": metadata, "spec": pod},
-            },
-        })
+    let reader = json!({
+        "name": "held",
+        "command": ["pi-region", "pod", "hold"],
+        "image": container["image"],
+        "imagePullPolicy": container["imagePullPolicy"],
+        "securityContext": container["securityContext"],
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": container["resources"]["limits"]},
+        "volumeMounts": [
+            {"name": "data", "mountPath": VOLUME, "readOnly": true},
+            {"name": "tmp", "mountPath": "/tmp"},
+        ],
+    });
+    let pod = json!({
+        "containers": [reader],
+        "volumes": [
+            {"name": "data", "persistentVolumeClaim": {"claimName": claim, "readOnly": true}},
+            // After a power cut, the heads are read from a repaired copy of the database's log.
+            {"name": "tmp", "emptyDir": {}},
+        ],
+        "restartPolicy": "Never",
+        "automountServiceAccountToken": false,
+        "enableServiceLinks": false,
+        "terminationGracePeriodSeconds": 1,
+        "securityContext": node["securityContext"],
+        "imagePullSecrets": node["imagePullSecrets"],
+        "nodeSelector": node["nodeSelector"],
+        "tolerations": node["tolerations"],
+        "affinity": {"nodeAffinity": node["affinity"]["nodeAffinity"]},
+    });
+    json!({
+        "apiVersion": "batch/v1",
+        "kind": "Job",
+        "metadata": {"name": format!("{APP}-{id}-{run}"), "labels": metadata["labels"]},
+        "spec": {
+            "backoffLimit": 0,
+            "activeDeadlineSeconds": lifetime_s,
+            "ttlSecondsAfterFinished": 0,
+            "template": {"metadata": metadata, "spec": pod},
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_gets_only_a_read_only_volume_and_is_no_node() {
+        let node =
+            json!({"name": "node", "image": "pi:1", "env": [{"name": "KEY"}], "command": ["pi-region"]});
+        let set = json!({"spec": {"template": {
+            "metadata": {"labels": {"app": "pi-region", Kubernetes::NODE_LABEL: "4"}},
+            "spec": {"containers": [node], "volumes": [{"name": "keys", "secret": {"secretName": "pi-node-4"}}]},
+        }}});
+        let job = job(2, "data-pi-node-2-0", &set, "run", 60);
+        let (pod, labels) = (pod_spec(&job), &job["spec"]["template"]["metadata"]["labels"]);
+
+        let claim = json!({"claimName": "data-pi-node-2-0", "readOnly": true});
+        let volumes =
+            json!([{"name": "data", "persistentVolumeClaim": claim}, {"name": "tmp", "emptyDir": {}}]);
+        assert_eq!(pod["volumes"], volumes);
+        assert_eq!(*labels, json!({"app": APP, RUN_LABEL: "run"}));
+
+        let reader = &pod["containers"][0];
+        assert_eq!(reader["volumeMounts"][0], json!({"name": "data", "mountPath": VOLUME, "readOnly": true}));
+        assert_eq!(
+            (&reader["command"], &reader["env"]),
+            (&json!(["pi-region", "pod", "hold"]), &Value::Null)
+        );
     }
 }

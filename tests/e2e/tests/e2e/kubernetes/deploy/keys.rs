@@ -15,6 +15,7 @@ async fn another_installations_keys_reach_no_secret_and_new_ones_are_not_even_cr
 
     operator.ok("pi-region generate cluster.toml --new").await;
     operator.refused("deploy", &refusal).await;
+    assert_has(&operator.run("pi cluster audit -f cluster.toml").await.err, &refusal);
 
     // The repair applies the Secrets by hand, because the command cannot know which keys are right.
     operator.ok("kubectl apply --server-side -f us-central1/secrets.yaml").await;

@@ -56,6 +56,14 @@ async fn the_trails_of_removed_nodes_are_printed_and_verified_and_each_gap_has_a
     assert_eq!(ran.err.matches(": whole, records 1 to ").count(), 4, "{}", ran.err);
     assert!(before == (files_below(&kept), files_below(&cluster.root(3).join("var/lib"))));
 
+    assert_has(&audit(&machines, "--node 3", Exit::Error).await.err, &["no trail of this removed node"]);
+
+    // An old clone's file lacks a node.
+    let text = fs::read_to_string(cluster.file()).unwrap();
+    cluster.write_file("nodes = { 1 = '@1', 4 = '@2' }\nremoved = [2]").unwrap();
+    assert_has(&audit(&machines, "", Exit::Warned).await.err, &["node 3 of us-central1, which the other"]);
+    fs::write(cluster.file(), text).unwrap();
+
     // A saved trail takes the place of its machine.
     let saved = audit(&machines, &format!("--node 3 {host}"), Exit::Success).await;
     fs::write(cluster.path("node-3.jsonl"), &saved.out).unwrap();
