@@ -39,6 +39,7 @@ mod steps_back;
 
 use std::path::Path;
 
+use anyhow::{Result, ensure};
 use pi_health::Setup;
 
 /// How the node with this configuration file was set up.
@@ -50,4 +51,18 @@ pub(crate) fn of(config: &Path) -> Setup {
     } else {
         Setup::SingleCommands
     }
+}
+
+/// The values of all `results`, or one error with all of their errors.
+fn all<T>(results: impl IntoIterator<Item = Result<T>>) -> Result<Vec<T>> {
+    let (mut values, mut errors) = (Vec::new(), Vec::new());
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(error) => errors.push(format!("{error:#}")),
+        }
+    }
+    errors.dedup();
+    ensure!(errors.is_empty(), errors.join(".\nAlso, "));
+    Ok(values)
 }

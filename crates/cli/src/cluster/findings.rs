@@ -102,9 +102,17 @@ impl Findings {
         self.0.borrow().iter().any(|finding| finding.is_error(overrides))
     }
 
+    /// Whether it has errors, but a real run would still take its steps.
+    pub(crate) fn only_fails_later(&self, overrides: &[Override]) -> bool {
+        let findings = self.0.borrow();
+        let mut errors = findings.iter().filter(|finding| finding.is_error(overrides)).peekable();
+        errors.peek().is_some() && errors.all(|finding| finding.level == Level::FailsLater)
+    }
+
     /// Prints all findings, and returns the result of the checks if the command may continue.
     /// `overrides` are the options of its command line.
     pub(crate) fn settle<T>(self, checked: Result<T>, overrides: &[Override], cx: &Context) -> Result<T> {
+        let only_fails_later = self.only_fails_later(overrides);
         let mut findings = self.0.into_inner();
         // Several regions can find the same mistake, and it can be worse in one of them.
         let mut causes = BTreeSet::new();
@@ -122,7 +130,6 @@ impl Findings {
             }
         }
 
-        let only_fails_later = errors.iter().all(|(level, _)| *level == Level::FailsLater);
         if errors.is_empty() || (only_fails_later && checked.is_ok() && !cx.dry_run.is_set()) {
             return checked;
         }

@@ -32,8 +32,9 @@ use super::kubernetes::Release;
 use super::operator::IfUnchecked;
 use super::output::Output;
 use super::report::{Outcome, Warnings};
+use super::servers::Contacts;
 use super::stages::{Rotated, unsaved_seal_keys};
-use super::{clients, disk, import, kubernetes, operator, restore, servers, shipped};
+use super::{all, clients, disk, import, kubernetes, operator, restore, servers, shipped};
 
 /// The generated files that contain keys, and backups, as lines of `.gitignore`. The last rule also
 /// covers a backup that is unfinished or was set aside, such as `NAME.pibackup.revision-7`.
@@ -164,12 +165,8 @@ impl<'a> Directory<'a> {
         let keys = Keys::beside(file);
         let edit = Edit::read(file, &cluster)?;
 
-        check_hosts(file, &cluster)?;
-        let sealed_by_file = check_settings(file, &cluster, &edit.contacts())?;
-        if !options.is_repair {
-            public::check_no_exposed_key(file, &cluster)?;
-            check_settings_have_effect(file, &cluster)?;
-        }
+        check_file(file, &cluster, &edit.contacts(), options)?;
+        let sealed_by_file = sealed_by_file(file, &cluster)?;
         let formatted: Vec<_> =
             options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
         if let Some(from) = options.import {
@@ -295,34 +292,47 @@ fn check_hosts(file: &Path, cluster: &Cluster) -> Result<()> {
     }
 }
 
-/// Validates every server's settings. Returns the regions that use a key file and not a KMS.
-fn check_settings(file: &Path, cluster: &Cluster, contacts: &servers::Contacts) -> Result<Vec<RegionName>> {
-    for gateway in &cluster.gateways {
-        servers::gateway(file, cluster, contacts, gateway, "gateway")?;
+/// Finds the mistakes that the cluster file shows without the keys, and reports them together.
+fn check_file(file: &Path, cluster: &Cluster, contacts: &Contacts, options: &Options<'_>) -> Result<()> {
+    // The gateways share most settings, and so do a region's nodes. So each kind has one error.
+    let check_gateway = |gateway| servers::gateway(file, cluster, contacts, gateway, "gateway").map(drop);
+    let mut checks = vec![check_hosts(file, cluster), cluster.gateways.iter().try_for_each(check_gateway)];
+    checks.extend(cluster.regions.values().map(|region| check_nodes(file, cluster, region, options)));
+
+    if !options.is_repair {
+        checks.push(public::check_no_exposed_key(file, cluster));
     }
-    let mut sealed_by_file = Vec::new();
+    all(checks).map(drop)
+}
+
+/// Validates the settings of a region's nodes. Except in a repair, it also refuses those of which a
+/// node would only warn in its log.
+fn check_nodes(file: &Path, cluster: &Cluster, region: &Region, options: &Options<'_>) -> Result<()> {
+    for (id, node) in &region.nodes {
+        let server = servers::node(file, cluster, region, *id, node)?;
+        if options.is_repair {
+            continue;
+        }
+
+        let origin = format!("{}, node {id} of {}", file.display(), region.name);
+        let mistakes = servers::load_node_config(&origin, &server.config_below(Path::new("/")))?.warnings();
+        ensure!(mistakes.is_empty(), "{origin}: {}. Correct the cluster file", mistakes.join(". Also, "));
+    }
+    Ok(())
+}
+
+/// The regions that use a key file and not a KMS.
+fn sealed_by_file(file: &Path, cluster: &Cluster) -> Result<Vec<RegionName>> {
+    let mut names = Vec::new();
     for region in cluster.regions.values() {
         for (id, node) in &region.nodes {
             if has_seal_file(&servers::node(file, cluster, region, *id, node)?) {
-                sealed_by_file.push(region.name.clone());
+                names.push(region.name.clone());
             }
         }
     }
-    sealed_by_file.dedup();
-    Ok(sealed_by_file)
-}
-
-/// Refuses the settings of which a node would only warn in its log.
-fn check_settings_have_effect(file: &Path, cluster: &Cluster) -> Result<()> {
-    for region in cluster.regions.values() {
-        for (id, node) in &region.nodes {
-            let origin = format!("{}, node {id} of {}", file.display(), region.name);
-            let config = servers::node(file, cluster, region, *id, node)?.config_below(Path::new("/"));
-            let mistakes = servers::load_node_config(&origin, &config)?.warnings();
-            ensure!(mistakes.is_empty(), "{origin}: {}. Correct the cluster file", mistakes.join(". Also, "));
-        }
-    }
-    Ok(())
+    names.dedup();
+    Ok(names)
 }
 
 fn has_seal_file(node: &Server) -> bool {
@@ -394,7 +404,7 @@ struct Generator<'a> {
     file: &'a Path,
     cluster: &'a Cluster,
     keys: &'a Keys,
-    contacts: servers::Contacts,
+    contacts: Contacts,
     certificates: Certificates,
     /// The stage of each CA in its rotation, as the TOML file that every server gets.
     ca_stages: String,

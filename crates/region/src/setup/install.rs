@@ -28,6 +28,7 @@ use toml::Table;
 
 pub(crate) use self::set_aside::HEADS_FILE;
 use self::set_aside::{EarlierNode, STAYING};
+use super::all;
 use super::bundle::{Bundle, Program, SERIAL_FILE, Server};
 use super::disk::{self, Content, HandOver, Stamp};
 use super::machine::{Activated, Machine, Process};
@@ -107,20 +108,6 @@ pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine)
     Ok(report)
 }
 
-/// The values of all `results`, or one error with all of their errors.
-fn all<T>(results: impl IntoIterator<Item = Result<T>>) -> Result<Vec<T>> {
-    let (mut values, mut errors) = (Vec::new(), Vec::new());
-    for result in results {
-        match result {
-            Ok(value) => values.push(value),
-            Err(error) => errors.push(format!("{error:#}")),
-        }
-    }
-    errors.dedup();
-    ensure!(errors.is_empty(), errors.join(".\nAlso, "));
-    Ok(values)
-}
-
 /// The installation of one server, after all checks.
 struct Plan<'a> {
     server: &'a Server,
@@ -186,9 +173,7 @@ impl<'a> Plan<'a> {
         } else {
             checks.extend([plan.check_names(), plan.check_gateway_can_restart(machine)]);
         }
-        if !options.takes_over {
-            checks.push(plan.check_not_hand_written());
-        }
+        checks.push(plan.check_not_hand_written(options));
         all(checks).map(|_| plan)
     }
 

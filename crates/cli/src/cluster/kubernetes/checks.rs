@@ -132,6 +132,16 @@ impl Release<'_> {
         }
     }
 
+    /// Renders the operator's values with those that an earlier run has generated, if any.
+    pub(super) async fn check_values(&self, found: &Findings) {
+        let dir = self.file.beside("");
+        if self.chart.generated_values(&dir).exists()
+            && let Err(failure) = self.chart.template(&dir, &Overrides::default()).await
+        {
+            found.refuse(self.cannot_render(&failure.to_string()));
+        }
+    }
+
     /// Tries to create the namespace, or else to apply the Secrets. `advice` follows their refusal.
     async fn check_secrets(&self, preview: &Preview, advice: &str, found: &Findings) {
         found.keep_error(self.create_namespace(&["--dry-run=server"]).await);
@@ -336,8 +346,11 @@ impl Release<'_> {
     }
 
     fn does_not_render(&self, failure: &Failure, preview: &Preview) -> Failure {
+        self.cannot_render(&preview.of_originals(&failure.to_string()))
+    }
+
+    fn cannot_render(&self, cause: &str) -> Failure {
         let (name, files) = (&self.region.name, self.chart.values_files());
-        let cause = preview.of_originals(&failure.to_string());
         Failure::local(format!("cannot render the chart for region {name} with {files}: {cause}"))
     }
 

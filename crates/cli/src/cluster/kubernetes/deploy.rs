@@ -46,8 +46,13 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &DeployArgs, cx: &Context)
     }
 
     let generator = Generator::new(file, args.ca_key.as_deref());
-    let preview = generator.preview(&options).await?;
     let found = Findings::default();
+    let Some(preview) = found.keep_error(generator.preview(&options).await) else {
+        for (region, kubectl) in places {
+            found.keep_error(Plan::check_without_preview(file, region, kubectl, args, &found, cx).await);
+        }
+        return found.settle(Ok(()), &args.overrides(), cx);
+    };
     let check = |(region, kubectl)| Plan::check(file, region, kubectl, args, &preview, &found, cx);
     let plans = join_all(places.into_iter().map(check)).await.into_iter();
     let plans = Vec::from_iter(plans.filter_map(|plan| found.keep_error(plan)));

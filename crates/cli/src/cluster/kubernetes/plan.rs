@@ -43,7 +43,8 @@ impl<'a> Plan<'a> {
         found: &Findings,
         cx: &Context,
     ) -> Result<Self> {
-        let release = Release::open(file, region, kubectl, &args.kubernetes, preview, cx).await?;
+        let operator = release::operator_context(file, preview, cx);
+        let release = Release::open(file, region, kubectl, &args.kubernetes, operator.as_ref(), cx).await?;
         if let (Err(cause), true) = (&release.leader, release.has_unknown_ca) {
             return Err(Failure::other_cluster(cause.clone()));
         }
@@ -60,7 +61,6 @@ impl<'a> Plan<'a> {
         }
 
         // These come first, because they also work if the chart does not render.
-        let operator = release::operator_context(file, preview, cx);
         found.keep_error(release.check_losses(found, operator.as_ref().unwrap_or(cx)).await);
         if let (Ok(_), Some(cx)) = (&release.leader, &operator) {
             versions::check(file, region, found, cx).await;
@@ -76,6 +76,32 @@ impl<'a> Plan<'a> {
         let mut this = Self { release, checked, secrets, new_pods: BTreeSet::new() };
         this.check_obstacles(found).await;
         Ok(this)
+    }
+
+    /// The checks that need no preview, for a cluster file that `pi-region generate` has refused.
+    pub(super) async fn check_without_preview(
+        file: &'a ClusterFile<'a>,
+        region: &'a Region,
+        kubectl: Kubectl,
+        args: &DeployArgs,
+        found: &Findings,
+        cx: &Context,
+    ) -> Result {
+        // Without the keys, the namespace would seem to be another installation's.
+        if !file.keys().ca().certificate.exists() {
+            return Ok(());
+        }
+        let operator = Some(file.operator_context(cx)).filter(ClusterFile::is_configured);
+        let release = Release::open(file, region, kubectl, &args.kubernetes, operator.as_ref(), cx).await?;
+
+        if args.hold.is_empty() {
+            release.check_members(found);
+        }
+        // Helm's arguments may set values that the files lack.
+        if args.kubernetes.helm_args.is_empty() {
+            release.check_values(found).await;
+        }
+        Ok(())
     }
 
     /// Refuses a change that Kubernetes would not accept. It only warns if the run changes nothing,

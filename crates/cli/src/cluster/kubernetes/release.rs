@@ -49,13 +49,14 @@ pub(super) struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    /// Reads the namespace, refuses that of another installation, and asks the region.
+    /// Reads the namespace, refuses that of another installation, and asks the region with the
+    /// context of the `operator`.
     pub(super) async fn open(
         file: &'a ClusterFile<'a>,
         region: &'a Region,
         kubectl: Kubectl,
         args: &KubernetesArgs,
-        preview: &Preview,
+        operator: Option<&Context>,
         cx: &Context,
     ) -> Result<Self> {
         let kubernetes = region.kubernetes.as_ref().expect("all regions are in Kubernetes");
@@ -80,7 +81,7 @@ impl<'a> Release<'a> {
 
         // A restore must work with an outdated `keys`, which looks like another cluster's to the
         // nodes.
-        let (leader, has_unknown_ca) = match ask_leader(file, region, preview, cx).await {
+        let (leader, has_unknown_ca) = match ask_leader(file, region, operator).await {
             Err(failure) if failure.is_other_cluster() && objects.gateways().is_some() => {
                 (Err(failure.to_string()), true)
             }
@@ -219,11 +220,10 @@ pub(super) fn operator_context(file: &ClusterFile<'_>, preview: &Preview, cx: &C
 async fn ask_leader(
     file: &ClusterFile<'_>,
     region: &Region,
-    preview: &Preview,
-    cx: &Context,
+    operator: Option<&Context>,
 ) -> Result<Result<Observed, String>> {
-    let Some(cx) = operator_context(file, preview, cx) else {
+    let Some(cx) = operator else {
         return Ok(Err(format!("{} does not exist", file.beside(CONFIG).display())));
     };
-    Ok(FileRegion::members(file, region, &cx).await?.map_err(|failure| cause_of(&failure)))
+    Ok(FileRegion::members(file, region, cx).await?.map_err(|failure| cause_of(&failure)))
 }

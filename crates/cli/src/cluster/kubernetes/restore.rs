@@ -32,7 +32,7 @@ use super::chart::Overrides;
 use super::checks::{Checked, Command, Request};
 use super::objects::{CLAIM, Objects};
 use super::progress::Look;
-use super::release::{Applier, Release};
+use super::release::{Applier, Release, operator_context};
 use super::{GUIDES, interrupt, place};
 use crate::cluster::file::region::FileRegion;
 use crate::cluster::file::{ClusterFile, record};
@@ -74,7 +74,8 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &RestoreArgs, cx: &Context
     let kubectl = place::connect(file, region, &args.kubernetes, cx).await?;
     let generator = Generator::new(file, args.ca_key.as_deref());
     let preview = generator.preview(&generate_options(region, args.backup())).await?;
-    let release = Release::open(file, region, kubectl, &args.kubernetes, &preview, cx).await?;
+    let operator = operator_context(file, &preview, cx);
+    let release = Release::open(file, region, kubectl, &args.kubernetes, operator.as_ref(), cx).await?;
     let first = *region.nodes.keys().next().expect("a region has a node");
     let this = Restore {
         args,
@@ -389,9 +390,10 @@ impl Restore<'_> {
         let ids = Vec::from_iter(old.map(|id| id.to_string())).join(",");
         if !ids.is_empty() {
             tasks.push(format!(
-                "Only the old nodes' volumes have their audit trails. Save each one: `pi cluster audit -f {path} -r {name} \
-                 --node ID >{name}-node-ID.jsonl`. When you have saved those, and do not need the old data, delete the volumes, which keep even \
-                 purged payloads: {}",
+                "Only the old nodes' volumes have their audit trails. Verify them against each other: `pi cluster \
+                 audit -f {path} -r {name} >/dev/null`. Then save each one: `pi cluster audit -f {path} -r {name} \
+                 --node ID >{name}-node-ID.jsonl`. When you have saved those, and do not need the old data, delete \
+                 the volumes, which keep even purged payloads: {}",
                 kubectl.advice(&format!("delete pvc,secret -l 'secrets.pi/node in ({ids})'"))
             ));
         }

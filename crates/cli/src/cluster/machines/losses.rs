@@ -1,5 +1,5 @@
 //! Finds the [`losses`] of a deployment on machines. It asks each gateway what it serves and shows.
-//! A gateway or a machine that does not answer refuses nothing.
+//! A gateway that does not answer refuses nothing.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +23,12 @@ pub(super) async fn check(
     found: &Findings,
     cx: &Context,
 ) -> Result {
-    let facts = |host: &Host| previewed.get(host).map(|(_, installed)| installed.clone()).unwrap_or_default();
+    let facts = |host: &Host| previewed.get(host).map(|(_, installed)| installed);
     for (gateway, running) in in_use(file).await {
         file.check_verifiable(gateway, &running.certificates, found, cx)?;
         losses::check_names(file, gateway, &running.certificates, found);
-        if facts(&gateway.host).drops_region {
+        // A machine whose dry run has failed may still get its gateway's file.
+        if facts(&gateway.host).is_none_or(|it| it.drops_region) {
             let lacking = running.regions.iter().filter(|name| !file.all_regions.contains(name));
             lacking.for_each(|name| losses::refuse_dropped_region(name, found));
         }
@@ -35,7 +36,9 @@ pub(super) async fn check(
 
     for region in file.cluster.regions.values() {
         let is_off = losses::backup_dirs(region).all(|dir| dir == Some(""));
-        if is_off && region.nodes.values().any(|node| facts(&node.host).changes_backup_dir) {
+        if is_off
+            && region.nodes.values().filter_map(|node| facts(&node.host)).any(|it| it.changes_backup_dir)
+        {
             losses::refuse_ended_backups(region, found);
         }
     }

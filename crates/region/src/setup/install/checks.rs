@@ -72,10 +72,16 @@ impl Plan<'_> {
         Ok(())
     }
 
-    pub(super) fn check_not_hand_written(&self) -> Result<()> {
+    pub(super) fn check_not_hand_written(&mut self, options: &Options<'_>) -> Result<()> {
         if self.hand_written.is_none() {
             return Ok(());
         }
+        let cause = format!("{} was written or changed by hand", self.config_path.display());
+        if options.takes_over {
+            self.note_override("--take-over", "changes by hand", &cause);
+            return Ok(());
+        }
+
         let differences = match self.changed_settings(&[]) {
             keys if keys.is_empty() => "The new one has the same settings".to_owned(),
             keys => format!(
@@ -83,10 +89,12 @@ impl Plan<'_> {
                 keys.join(", ")
             ),
         };
-        bail!(
-            "{} was written or changed by hand. {differences}. To replace it, repeat the command with `--take-over`",
-            self.config_path.display()
-        )
+        bail!("{cause}. {differences}. To replace it, repeat the command with `--take-over`")
+    }
+
+    /// Names a check that `option` overrides.
+    fn note_override(&mut self, option: &str, check: &str, cause: &str) {
+        self.warnings.push(format!("{option} overrides the check \"{check}\": {cause}"));
     }
 
     /// Refuses a file that would cut the server off from its cluster, or move it to another region.
@@ -122,10 +130,14 @@ impl Plan<'_> {
         let is_on_purpose = is_emptied && trusted.eq(old.0.keys());
 
         match self.direction(Rotated::Cas)? {
-            Direction::Back(refusal) if !is_on_purpose && !options.steps_back => bail!(refusal),
-            Direction::Outdated(refusal) if !is_on_purpose => bail!(refusal),
-            _ => self.record(Rotated::Cas),
+            _ if is_on_purpose => {}
+            Direction::Forward => {}
+            Direction::Back(_) if options.steps_back => {
+                self.note_override("--step-back", "rotation", "a CA returns to an earlier stage");
+            }
+            Direction::Back(refusal) | Direction::Outdated(refusal) => bail!(refusal),
         }
+        self.record(Rotated::Cas)
     }
 
     /// Refuses a node without data if it belongs on another machine, or has its data elsewhere.
@@ -223,7 +235,9 @@ impl Plan<'_> {
 
         let is_kept = is_replacement && !options.replaces_seal_keys;
         match direction {
-            Direction::Back(_) if options.steps_back => {}
+            Direction::Back(_) if options.steps_back => {
+                self.note_override("--step-back", "rotation", "a seal key returns to an earlier stage");
+            }
             Direction::Back(advice) | Direction::Outdated(advice) if is_kept => {
                 self.keep_seal_keys(&advice);
                 return Ok(());

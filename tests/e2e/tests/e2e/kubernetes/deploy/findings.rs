@@ -74,5 +74,11 @@ async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrid
     operator
         .refused("deploy", &["`node.storage`", "abandoned", "lose pi.invalid", "scheduled backups"])
         .await;
+
+    // Neither does a setting that `pi-region generate` refuses.
+    operator.edit("[1, 2, 3]", "[1, 2, 3]\nsettings.adit = 1");
+    operator.edit("gateways = ", "gateway_settings.lgo = 1\ngateways = ");
+    operator.write("values.yaml", "image: localhost/pi:1\nbackup: {enabled: false}\nnoed: {}\n");
+    operator.refused("deploy", &["`adit`", "`lgo`", "noed"]).await;
     assert_eq!(operator.versions().await, before);
 }

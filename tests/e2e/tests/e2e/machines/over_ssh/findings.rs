@@ -3,10 +3,10 @@
 
 use std::fs;
 
-use pi_e2e::Exit;
 use pi_e2e::files::assert_recorded;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines};
+use pi_e2e::{Exit, assert_has};
 
 use super::public_certificate::{PUBLIC, create_public_certificate, trust};
 use super::{assert_changes_nothing, formed, run};
@@ -69,4 +69,26 @@ async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrid
 
     let _earlier = [1, 2, 3, GATEWAY].map(|machine| machines.inject(machine, Fault::Profile(WITHOUT_JSON)));
     assert_recorded("machines-refused", &output(&machines, "deploy", Exit::Error).await);
+}
+
+#[tokio::test]
+async fn mistakes_in_the_file_hide_no_other_and_a_machine_that_is_down_hides_no_plan() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    let text = fs::read_to_string(cluster.file()).unwrap();
+
+    let smaller = text.replace(&format!(", 3 = {:?}", cluster.host(3)), "");
+    fs::write(cluster.file(), format!("gateway_settings.lgo = 1\n{smaller}\nsettings.adit = 1")).unwrap();
+    assert_has(&output(&machines, "deploy", Exit::Error).await, &["`lgo`", "`adit`", "add 3 to `removed`"]);
+
+    fs::write(cluster.file(), format!("{text}\nsettings.audit.enabled = false")).unwrap();
+    let down = machines.inject(3, Fault::DisconnectsAt("install"));
+    let printed = output(&machines, "deploy --dry-run", Exit::Error).await;
+    assert_has(&printed, &["audit.enabled", "cannot connect with ssh"]);
+    drop(down);
+
+    let config = cluster.root(2).join("etc/pi-region.toml");
+    fs::write(&config, fs::read_to_string(&config).unwrap() + "# by hand\n").unwrap();
+    let printed = output(&machines, "deploy --dry-run --take-over", Exit::Success).await;
+    assert_has(&printed, &[r#"--take-over overrides the check "changes by hand""#]);
 }
