@@ -512,7 +512,7 @@ tests:
           - exp_labels: { region: "us", node: "1", severity: "ticket" }
             exp_annotations:
               summary: "us/1 has a backup schedule, but no successful backup"
-              action: "check the node's log for the cause, or in Kubernetes that of the last Job of pi-backup; see /usr/share/doc/pi-secrets/operating/backups.md"
+              action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md. In Kubernetes, start a run of the CronJob pi-backup, as after each restore; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
       - eval_time: 61m
         alertname: PiBackupOld
         exp_alerts:

@@ -27,7 +27,7 @@ pub enum Error {
     /// Stored data is invalid. The node must not run again under its id. `why` never quotes data.
     #[error(
         "{place} is damaged: {why}. This node's data cannot be trusted. Keep the directory for inspection, \
-         and replace the node with `pi cluster replace-node` \
+         and replace the node in the cluster file, or without one with `pi cluster replace-node` \
          (/usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     Corrupt { place: String, why: String },
@@ -35,15 +35,16 @@ pub enum Error {
     #[error(
         "this node lost data that it had acknowledged: the Raft state in its database is older than the \
          state recorded in {path}. Recorded: {recorded}. In the database: {found}. Do not run this node \
-         again. Keep its data directory for inspection, and replace the node with `pi cluster replace-node` \
-         (/usr/share/doc/pi-secrets/operating/scaling.md)"
+         again. Keep its data directory for inspection, and replace the node in the cluster file, or \
+         without one with `pi cluster replace-node` (/usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     BelowHighWater { path: PathBuf, recorded: String, found: String },
     /// The disk lost a part of the write-ahead log that had been synced.
     #[error(
         "{path} is damaged after byte {offset}: the disk lost data that it had reported as written. The \
          file was left as it is. Do not run this node again. Keep its data directory for inspection, and \
-         replace the node with `pi cluster replace-node` (/usr/share/doc/pi-secrets/operating/scaling.md)"
+         replace the node in the cluster file, or without one with `pi cluster replace-node` \
+         (/usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     LostSynced { path: PathBuf, offset: u64 },
     /// The log's files must be rewritten, and the disk lacks the space.
@@ -63,7 +64,8 @@ pub enum Error {
     #[error(
         "the data directory has no node data: {path} is missing. Check that its disk is mounted. If this is \
          a new node, run `pi-region init --config FILE`. If node {node_id} has run before and its data is \
-         lost, its id must not be reused. In that case, run `pi cluster replace-node {node_id} -r {region}`"
+         lost, its id must not be reused. In that case, replace it in the cluster file, or without one with \
+         `pi cluster replace-node {node_id} -r {region}`"
     )]
     NoMarker { path: PathBuf, node_id: u64, region: RegionName },
     /// The marker cannot be read.
@@ -104,8 +106,8 @@ pub enum Error {
     /// The database or the file `high-water` comes from another data directory than the marker.
     #[error(
         "files from two data directories are mixed: {path} comes from the directory with id {found}, but \
-         this directory has id {expected}. Replace the node with `pi cluster replace-node` \
-         (/usr/share/doc/pi-secrets/operating/scaling.md)"
+         this directory has id {expected}. Replace the node in the cluster file, or without one with \
+         `pi cluster replace-node` (/usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     Mixed { path: PathBuf, found: String, expected: String },
     /// Another process has the directory open.
@@ -130,12 +132,13 @@ const REMEDIES: [(&str, &str); 4] = [
     (
         "Corruption: ",
         "; the database is damaged, so this node's data cannot be trusted. Keep the directory for \
-         inspection, and replace the node with `pi cluster replace-node` \
+         inspection, and replace the node in the cluster file, or without one with `pi cluster replace-node` \
          (/usr/share/doc/pi-secrets/operating/scaling.md)",
     ),
 ];
 const DISK_FAILS: &str = "; the disk is not writable. Fix the disk and restart the node, or replace the \
- node with `pi cluster replace-node` (/usr/share/doc/pi-secrets/reference/alarms.md#a-disk-fails)";
+     node in the cluster file, or without one with `pi cluster replace-node` \
+     (/usr/share/doc/pi-secrets/reference/alarms.md#a-disk-fails)";
 
 fn remedy(source: &dyn Display) -> &'static str {
     let message = source.to_string();

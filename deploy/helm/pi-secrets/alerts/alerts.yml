@@ -274,7 +274,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.region }}/{{ $labels.node }} has a backup schedule, but no successful backup"
-          action: "check the node's log for the cause, or in Kubernetes that of the last Job of pi-backup; see /usr/share/doc/pi-secrets/operating/backups.md"
+          action: "check the node's log for the cause; see /usr/share/doc/pi-secrets/operating/backups.md. In Kubernetes, start a run of the CronJob pi-backup, as after each restore; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
       - alert: PiBackupOld
         expr: >-
           time() - (pi_region_backup_last_timestamp_seconds > 0)
