@@ -104,7 +104,7 @@ async fn run_on(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> a
     let peer = pi_transport::Identity { cluster, region, node_id, store: store.id(), group: store.group() };
     let network = Network::new(peer.clone(), security.clone(), config.threads);
     let replica = start_replica(&config, Arc::clone(&store), network.clone()).await?;
-    network.follow_stores(replica.raft());
+    network.follow(&replica);
 
     // Build the services on top of the replica.
     let metrics = Arc::new(Metrics::new(&config.identity, replica.metrics()));

@@ -43,9 +43,11 @@ impl Network {
         Self { channels: Arc::new(Channels::new(identity, security)), threads }
     }
 
-    /// Takes the members' data directory ids from `raft`. Call it as soon as Raft has started.
-    pub fn follow_stores(&self, raft: &pi_raft::Group) {
-        self.channels.recorded.follow(raft);
+    /// Takes the members' data directory ids and the state of the elections from `replica`. Call it
+    /// as soon as that has started.
+    pub fn follow(&self, replica: &pi_raft::Replica) {
+        self.channels.recorded.follow(replica.raft());
+        self.channels.votes.follow(replica.elections());
     }
 
     /// Calls a peer at `address` from now on, whichever address openraft has for it.

@@ -18,11 +18,12 @@
 //! - openraft reports its old role while it saves a vote (P23). `leader` and `leads` correct that.
 //! - A leader without a majority must pause its heartbeats, but openraft's own pause also stops its
 //!   entries (P27). `pauses_heartbeats` is used instead.
-//! - openraft abandons an election if a later pre-vote succeeds. `PendingVotes` prevents that.
+//! - openraft starts an election whenever pre-votes succeed, even if it then abandons an earlier one,
+//!   or this node supports a rival by then. `PendingVotes` prevents both.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -420,9 +421,13 @@ impl Elections {
 /// A peer syncs a vote to its disk before it answers, but not a pre-vote. So its pre-vote for the
 /// next term can arrive before its vote for the current one. openraft would then start a new
 /// election, and abandon one that it is about to win. The transport therefore treats a peer's
-/// pre-vote as refused while that peer's vote is pending.
+/// pre-vote as refused while that peer's vote is pending, and also while this node
+/// [has yielded](ElectionMachine::has_yielded).
 #[derive(Debug, Default)]
-pub struct PendingVotes(Mutex<HashMap<NodeId, Weak<()>>>);
+pub struct PendingVotes {
+    requests: Mutex<HashMap<NodeId, Weak<()>>>,
+    elections: OnceLock<Arc<SharedElectionMachine>>,
+}
 
 /// Marks a request for a vote as pending until it is dropped.
 #[derive(Debug)]
@@ -431,15 +436,21 @@ pub struct PendingVote {
 }
 
 impl PendingVotes {
+    /// Names this node's elections, which start after the transport.
+    pub fn follow(&self, elections: &Elections) {
+        _ = self.elections.set(Arc::clone(&elections.shared));
+    }
+
     /// Notes a request for the vote of `peer`.
     pub fn begin(&self, peer: NodeId) -> PendingVote {
         let alive = Arc::default();
-        self.0.lock().insert(peer, Arc::downgrade(&alive));
+        self.requests.lock().insert(peer, Arc::downgrade(&alive));
         PendingVote { _alive: alive }
     }
 
     /// Whether a pre-vote that `peer` has granted may count.
     pub fn allow_pre_vote(&self, peer: NodeId) -> bool {
-        self.0.lock().get(&peer).is_none_or(|request| request.strong_count() == 0)
+        let has_yielded = self.elections.get().is_some_and(|shared| shared.machine.lock().has_yielded());
+        !has_yielded && self.requests.lock().get(&peer).is_none_or(|request| request.strong_count() == 0)
     }
 }

@@ -88,6 +88,8 @@ struct Vacancy {
     campaigns: u32,
     /// The highest term for which it has granted a pre-vote.
     supported_term: u64,
+    /// Whether it has postponed its campaign for a rival that ranks higher.
+    has_yielded: bool,
 }
 
 /// The schedule of one campaign, which asks for pre-votes repeatedly.
@@ -200,6 +202,12 @@ impl ElectionMachine {
         (is_saving && self.vote.leader_id.voted_for != self.node_id).then_some(self.vote)
     }
 
+    /// Whether this node has made way for a rival. Pre-votes that it has asked for earlier must not
+    /// count then. With slow links, they would start several elections at once, and split the vote.
+    pub fn has_yielded(&self) -> bool {
+        matches!(self.state, State::GivenUp(_, vacancy) if vacancy.has_yielded)
+    }
+
     /// How long a leader accepts writes and holds reads without an answer from a majority.
     pub fn majority_timeout(&self, now: Instant) -> Duration {
         self.timeouts.majority_timeout(now)
@@ -308,7 +316,8 @@ impl ElectionMachine {
                 let start = now + STAGGER * place as u32;
                 let campaign =
                     Campaign { next_attempt: start, pause: RETRY_AFTER, ends: start + CAMPAIGN_LENGTH };
-                State::Campaigning(campaign, Vacancy { campaigns: vacancy.campaigns + 1, ..vacancy })
+                let campaigns = vacancy.campaigns + 1;
+                State::Campaigning(campaign, Vacancy { campaigns, has_yielded: false, ..vacancy })
             }
             None => State::GivenUp(ElectionTimer::begin(now), vacancy),
         };
@@ -458,8 +467,8 @@ impl ElectionMachine {
         if let State::GivenUp(_, vacancy) | State::Campaigning(_, vacancy) = self.state
             && term > vacancy.supported_term
         {
-            self.state =
-                State::GivenUp(ElectionTimer::begin(now), Vacancy { supported_term: term, ..vacancy });
+            let vacancy = Vacancy { supported_term: term, has_yielded: ranks_higher, ..vacancy };
+            self.state = State::GivenUp(ElectionTimer::begin(now), vacancy);
         }
         Some(Action::GrantPreVote)
     }

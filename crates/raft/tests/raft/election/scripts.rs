@@ -13,7 +13,7 @@
 //! - A leader: `request`, `resigned` and `dead`, each with `TERM NODE`; `open NODE` and
 //!   `closed NODE` for its streams.
 //! - A candidate: `pre_vote TERM NODE [log=N]`, `vote`.
-//! - Queries: `majority_timeout`, `commit_wait`.
+//! - Queries: `majority_timeout`, `commit_wait`, `has_yielded`.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -146,6 +146,7 @@ impl Script {
             "majority_timeout" => {
                 self.print(&format!("the majority timeout is {:?}", election.majority_timeout(*now)))
             }
+            "has_yielded" => self.print(&format!("has yielded: {}", election.has_yielded())),
             "commit_wait" => self.print(&format!("entries wait for {:?}", election.commit_wait(*now))),
             _ => return Err(format!("unknown command {name}").into()),
         }
