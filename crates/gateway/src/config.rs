@@ -151,7 +151,7 @@ pub struct Limits {
     /// distant region, as long as its responses do not slow down. 0 means no limit.
     pub requests_per_token: usize,
     /// Maximum number of long-lived streams (watches) per region; further ones are refused with
-    /// UNAVAILABLE/OVERLOADED.
+    /// UNAVAILABLE/OVERLOADED. The watches of `pi-kubelet` do not count.
     pub streams_per_region_max: usize,
     /// Timeout for the first response if the client sets no deadline, in milliseconds.
     pub deadline_default_ms: u64,

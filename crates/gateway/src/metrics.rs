@@ -96,7 +96,7 @@ impl Monitored for Page {
         let help = "Number of the region's nodes that have not responded for 3 seconds";
         gauge("region_nodes_out_of_reach", help, |region| region.route().out_of_reach().len());
         gauge("region_streams_open", "Number of open long-lived streams to the region", |region| {
-            region.config.limits.streams_per_region_max - region.streams.available_permits()
+            region.streams_open()
         });
 
         let changes = Family::<Labels<1>, Counter>::default();

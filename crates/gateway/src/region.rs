@@ -12,6 +12,7 @@ use pi_net::Connector;
 use pi_net::monitor::count::{Leaders, Requests};
 use pi_proto::raft::v1::Node as Member;
 use pi_types::RegionName;
+use pi_types::limits::MACHINE_WATCHES_MAX;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::body::Refusal;
@@ -54,12 +55,21 @@ pub(crate) struct Region {
     pub(crate) region_full: Refusal,
     /// The answer when `token_limits` refuses a request.
     pub(crate) token_full: Refusal,
-    /// A permit for each open stream.
-    pub(crate) streams: Arc<Semaphore>,
-    /// The answer when `streams` has no permit left.
-    pub(crate) streams_full: Refusal,
+    /// The open streams, except kubelets' watches.
+    streams: Streams,
+    /// Kubelets' watches have their own limit, so they and tenants cannot crowd each other out.
+    machine_watches: Streams,
     /// The metrics of the region's requests. The first request creates them.
     pub(crate) counts: OnceLock<Arc<Requests>>,
+}
+
+/// A limit on open streams.
+pub(crate) struct Streams {
+    max: usize,
+    /// A permit for each open stream.
+    pub(crate) permits: Arc<Semaphore>,
+    /// The answer when no permit is left.
+    pub(crate) full: Refusal,
 }
 
 impl Region {
@@ -71,6 +81,11 @@ impl Region {
     ) -> anyhow::Result<Arc<Self>> {
         let (name, limits) = (&configured.name, &config.limits);
         let full = |resource, limit| Refusal::new(&refusal::overloaded(name.as_str(), resource, limit));
+        let streams = |resource, max| Streams {
+            max,
+            permits: Arc::new(Semaphore::new(max)),
+            full: full(resource, max),
+        };
         let region = Self {
             name: name.clone(),
             config: Arc::clone(config),
@@ -89,8 +104,8 @@ impl Region {
             connection_shares: FairShares::unless_zero(limits.requests_per_token),
             region_full: full("requests", limits.requests_per_region_max),
             token_full: full("requests with the same auth token", limits.requests_per_token),
-            streams: Arc::new(Semaphore::new(limits.streams_per_region_max)),
-            streams_full: full("streams", limits.streams_per_region_max),
+            streams: streams("streams", limits.streams_per_region_max),
+            machine_watches: streams("watches of pi-kubelet", MACHINE_WATCHES_MAX),
             counts: OnceLock::new(),
         };
         region.route_to_contacts();
@@ -99,6 +114,15 @@ impl Region {
 
     pub(crate) fn name(&self) -> &str {
         self.name.as_str()
+    }
+
+    /// The limit for the streams of the method at `path`.
+    pub(crate) fn streams_of(&self, path: &str) -> &Streams {
+        if path == "/pi.nodes.v1.Nodes/Watch" { &self.machine_watches } else { &self.streams }
+    }
+
+    pub(crate) fn streams_open(&self) -> usize {
+        [&self.streams, &self.machine_watches].iter().map(|it| it.max - it.permits.available_permits()).sum()
     }
 
     /// Whether the gateway is not ready before it has reached this region once.

@@ -225,9 +225,10 @@ impl Gateway {
             };
         };
 
-        let stream = (call.answer_kind() == AnswerKind::Stream).then(|| Arc::clone(&region.streams));
+        let streams = region.streams_of(call.path.path());
+        let stream = (call.answer_kind() == AnswerKind::Stream).then(|| Arc::clone(&streams.permits));
         let Ok(stream) = stream.map(Semaphore::try_acquire_owned).transpose() else {
-            return region.streams_full.response();
+            return streams.full.response();
         };
 
         let mut answer = forward(call, Duration::from_millis(self.config.nodes.unavailable_after_ms)).await;

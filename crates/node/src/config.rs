@@ -181,7 +181,8 @@ pub struct Limits {
     /// Maximum number of concurrent requests; further ones are refused with UNAVAILABLE/OVERLOADED.
     pub requests_max: usize,
     /// Maximum number of concurrent streams (requests and watches) on one connection. Keep it above
-    /// `watches_max`, so that watches cannot fill a gateway's connections.
+    /// `watches_max` plus the number of machines, so that watches cannot fill a gateway's
+    /// connections.
     pub streams_per_connection_max: u32,
     /// Maximum size of one request's metadata, in bytes. An OIDC token can have up to 32768.
     pub header_bytes_max: u32,
@@ -189,7 +190,7 @@ pub struct Limits {
     pub deadline_default_ms: u64,
     /// The longest deadline granted to a request other than Watch, in milliseconds.
     pub deadline_max_ms: u64,
-    /// Maximum number of watches on this node.
+    /// Maximum number of tenants' watches on this node. Those of `pi-kubelet` do not count.
     pub watches_max: usize,
     /// Maximum number of watches per tenant on this node.
     pub watches_per_tenant_max: usize,
@@ -212,7 +213,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             requests_max: 4_096,
-            streams_per_connection_max: 8_192,
+            streams_per_connection_max: 16_384,
             header_bytes_max: 48 * 1024,
             deadline_default_ms: 10_000,
             deadline_max_ms: 60_000,

@@ -8,6 +8,7 @@ mod watches;
 
 use std::str::FromStr;
 
+use pi_raft::Topic;
 use pi_state::Read;
 use pi_state::query::{ChangeKind, TooOld};
 use pi_types::credential::Namespaces;
@@ -37,10 +38,12 @@ pub(crate) trait Item: Sized + Send + Sync + 'static {
 pub(crate) trait Object: Item {
     type Wire: prost::Message;
     /// A message of a watch.
-    type Event: Send + 'static;
+    type Event: prost::Message + 'static;
     /// Goes into each resume token, so that one of a secrets watch cannot resume a pods watch.
     const TOKEN_KIND: &'static [u8];
 
+    /// What wakes a watch of the tenant.
+    fn topic(tenant: TenantId) -> Topic;
     /// The next changes after a revision.
     fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>>;
     /// Adds the region's name, which the state does not store.

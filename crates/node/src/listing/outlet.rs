@@ -1,25 +1,27 @@
 //! The channel from a watch's task to its watcher, and the checks that end a watch.
 //!
-//! A watch ends when this node stops leading, its credential is revoked or a newer watch displaces
-//! it at the limit of watches (it loses its *permit*), whether it is busy, idle or blocked by a
+//! A watch ends when this node stops leading, its credential is revoked or another watch displaces
+//! it at a limit of `watches.rs` (it loses its *permit*), whether it is busy, idle or blocked by a
 //! watcher that does not read.
 
 use std::future::pending;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pi_proto::problem::Kind;
 use pi_raft::ReadError;
 use pi_state::Fatal;
+use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::error::Elapsed;
 use tokio::time::{self, sleep_until};
 use tokio_stream::Stream;
 use tonic::Status;
 
-use super::watches::WatchPermit;
+use super::watches::{UNIT_BYTES, WatchPermit};
 use crate::core::{Call, Core};
 use crate::{Failure, Result};
 
@@ -36,7 +38,7 @@ const CONFIRMED_WITHIN: Duration = Duration::from_millis(2_000);
 /// The error has its own channel, so a full message buffer cannot drop it. A lost error would make
 /// the stream look complete.
 pub(crate) struct Messages<A> {
-    messages: mpsc::Receiver<A>,
+    messages: Arc<Mutex<mpsc::Receiver<A>>>,
     reason: oneshot::Receiver<Status>,
 }
 
@@ -44,7 +46,7 @@ impl<A> Messages<A> {
     pub(crate) fn new(capacity: usize) -> (Self, mpsc::Sender<A>, oneshot::Sender<Status>) {
         let (sender, messages) = mpsc::channel(capacity);
         let (end, reason) = oneshot::channel();
-        (Self { messages, reason }, sender, end)
+        (Self { messages: Arc::new(Mutex::new(messages)), reason }, sender, end)
     }
 }
 
@@ -52,7 +54,7 @@ impl<A> Stream for Messages<A> {
     type Item = Result<A, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let next = ready!(self.messages.poll_recv(context));
+        let next = ready!(self.messages.lock().poll_recv(context));
         // The producer must send its error before it drops the message sender.
         Poll::Ready(next.map(Ok).or_else(|| self.reason.try_recv().ok().map(Err)))
     }
@@ -76,17 +78,20 @@ pub(crate) struct Outlet<A> {
     call: Call,
     permit: WatchPermit,
     sender: mpsc::Sender<A>,
+    /// The other end of `sender`, from which an ended watch takes its unsent messages back.
+    queued: Weak<Mutex<mpsc::Receiver<A>>>,
     reason: oneshot::Sender<Status>,
     /// On tokio's clock. If the system clock lagged behind it, as in simulation, a watch would spin
     /// between an expired timer and a check that is not due yet.
     next_check: time::Instant,
 }
 
-impl<A> Outlet<A> {
+impl<A: Message> Outlet<A> {
     pub(crate) fn new(core: Arc<Core>, call: Call, permit: WatchPermit) -> (Self, Messages<A>) {
         let (messages, sender, reason) = Messages::new(CHANNEL_MESSAGES);
         let next_check = time::Instant::now() + CHECK_EVERY;
-        (Self { core, call, permit, sender, reason, next_check }, messages)
+        let queued = Arc::downgrade(&messages.messages);
+        (Self { core, call, permit, sender, queued, reason, next_check }, messages)
     }
 
     /// When a progress message is due, counted from now.
@@ -141,14 +146,30 @@ impl<A> Outlet<A> {
         self.core.authorize_again(&self.call)
     }
 
+    /// Sends messages in order. Until it returns, they count against the node's budget for unsent
+    /// messages, so the caller must hold no other objects meanwhile.
+    pub(crate) async fn send(&mut self, messages: Vec<A>) -> Result<(), End> {
+        self.permit.set_unsent(messages.iter().map(Message::encoded_len).sum());
+        for message in messages {
+            let is_large = message.encoded_len() >= UNIT_BYTES;
+            self.until_room_for(1).await?;
+            self.sender.try_send(message).map_err(|_| End::Disconnected)?;
+            // A large message must not stay in the channel, where the budget would not count it.
+            if is_large {
+                self.until_room_for(CHANNEL_MESSAGES).await?;
+            }
+        }
+        self.permit.set_unsent(0);
+        Ok(())
+    }
+
     /// Waits for room in the channel as long as the watch may continue.
-    pub(crate) async fn send(&mut self, message: A) -> Result<(), End> {
+    async fn until_room_for(&mut self, messages: usize) -> Result<(), End> {
         loop {
             self.check_if_due()?;
             tokio::select! {
-                room = self.sender.reserve() => {
-                    room.map_err(|_| End::Disconnected)?.send(message);
-                    return Ok(());
+                room = self.sender.reserve_many(messages) => {
+                    return room.map(drop).map_err(|_| End::Disconnected);
                 }
                 idle = self.idle() => idle?,
             }
@@ -157,6 +178,14 @@ impl<A> Outlet<A> {
 
     /// Sends the final status, unless the watcher has disconnected.
     pub(crate) fn close(self, ended: Result<(), End>) {
+        // The budget will no longer count these messages, and the watcher may never take them.
+        if self.permit.has_unsent()
+            && let Some(queued) = self.queued.upgrade()
+        {
+            let mut queued = queued.lock();
+            while queued.try_recv().is_ok() {}
+        }
+
         let failure = match ended {
             Ok(()) | Err(End::Disconnected) => return,
             Err(End::Slow(_)) => Kind::SlowWatcher(()).into(),

@@ -192,14 +192,14 @@ struct Task<T: Object> {
     scope: Scope,
     selected: Selected,
     outlet: Outlet<T::Event>,
-    /// Everything up to this revision was sent.
+    /// Everything up to this revision was sent, or is being sent.
     after: u64,
 }
 
 impl<T: Object> Task<T> {
     async fn follow(&mut self, initial: Option<View>) -> Result<(), End> {
         // Subscribed before the first read of the feed, so that no change is missed.
-        let mut changed = self.core.replica().changed(&self.tenant);
+        let mut subscription = self.core.replica().subscribe(T::topic(self.tenant.clone()));
         match initial {
             Some(view) => timeout(INITIAL_TIMEOUT, self.send_existing(view)).await??,
             // Without a first message the watcher could not tell that it has caught up.
@@ -210,7 +210,7 @@ impl<T: Object> Task<T> {
         let mut woken = true;
         loop {
             if woken {
-                changed.borrow_and_update();
+                subscription.take();
                 if self.send_changes().await? {
                     progress_at = self.outlet.next_progress();
                 }
@@ -220,8 +220,7 @@ impl<T: Object> Task<T> {
             }
 
             woken = tokio::select! {
-                // An error means that the replica stops. The outlet's checks report that.
-                Ok(()) = changed.changed() => true,
+                () = subscription.changed() => true,
                 idle = self.outlet.idle() => idle.map(|()| false)?,
             };
             self.outlet.check_if_due()?;
@@ -238,15 +237,19 @@ impl<T: Object> Task<T> {
             let filter = Filter { tenant: &self.tenant, namespace, selector, limit: READ_MAX };
             let (objects, more) = list_within::<T>(&*view, self.watch.scope.as_ref(), filter, last)?;
             last = objects.last().map(T::place);
+
+            let mut events = Vec::new();
             for object in objects {
                 if self.watch.includes(&object) {
                     self.selected.insert(object.head().uid);
-                    self.send(Kind::Existing, Some(object)).await?;
+                    events.push(self.event(Kind::Existing, Some(object)));
                 }
             }
+            self.outlet.send(events).await?;
+
             if !more {
                 drop(view);
-                return self.send(Kind::Synced, None).await;
+                return self.outlet.send(vec![self.event(Kind::Synced, None)]).await;
             }
         }
     }
@@ -260,6 +263,7 @@ impl<T: Object> Task<T> {
             let complete = changes.len() < READ_MAX;
             self.outlet.check_if_due()?;
 
+            let mut events = Vec::new();
             for Change { revision, kind: change, object } in changes {
                 assert!(revision > self.after, "the feed is in the order of revisions");
                 self.after = revision;
@@ -268,10 +272,12 @@ impl<T: Object> Task<T> {
                     && let Some(kind) =
                         self.selected.translate(change, uid, self.watch.selector.matches(labels))
                 {
-                    self.send(kind, Some(object)).await?;
+                    events.push(self.event(kind, Some(object)));
                     sent = true;
                 }
             }
+            self.outlet.send(events).await?;
+
             if complete {
                 return Ok(sent);
             }
@@ -283,10 +289,10 @@ impl<T: Object> Task<T> {
         let revision = Header::read(&*self.core.replica().read_stale())?.revision;
         self.send_changes().await?;
         self.after = self.after.max(revision);
-        self.send(Kind::Progress, None).await
+        self.outlet.send(vec![self.event(Kind::Progress, None)]).await
     }
 
-    async fn send(&mut self, kind: Kind, object: Option<T>) -> Result<(), End> {
+    fn event(&self, kind: Kind, object: Option<T>) -> T::Event {
         let region = self.core.region();
         let revision = self.after;
         let token = match kind {
@@ -298,9 +304,7 @@ impl<T: Object> Task<T> {
             }
             .encode(self.arguments),
         };
-        self.outlet
-            .send(T::event(kind.into(), object.map(|object| object.into_wire(region)), revision, token))
-            .await
+        T::event(kind.into(), object.map(|object| object.into_wire(region)), revision, token)
     }
 }
 

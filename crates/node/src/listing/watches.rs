@@ -1,7 +1,8 @@
-//! Limits the number of watches on this node: in total, per tenant and per machine.
+//! Limits the number of watches on this node, and the memory of their unsent messages.
 //!
 //! At a limit, a new watch ends the oldest one of a caller or tenant that has more than its fair
 //! share, which *displaces* it. A `Holder` is a caller, and its `Group` a tenant or a machine.
+//! Tenants and machines have separate limits, so neither can displace the other's watches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use pi_proto::problem::{self, Kind};
 use pi_runtime::shutdown::Shutdown;
 use pi_types::authorize::Caller;
+use pi_types::limits::MACHINE_WATCHES_MAX;
 use pi_types::shares::{Bounds, Group, Holder, Reached, Room, Shares, Ticket};
 use tokio::sync::SetOnce;
 
@@ -19,14 +21,24 @@ use crate::{Failure, Result};
 /// A kubelet needs one watch, but its earlier ones may not have ended yet.
 const WATCHES_PER_MACHINE_MAX: usize = 4;
 
+/// Unsent messages are counted in whole units of this size. So a watch with less, which the number
+/// of watches bounds, is never ended for it.
+pub(super) const UNIT_BYTES: usize = 4 * 1024;
+/// The budget for the unsent messages of all watches.
+const UNSENT_UNITS_MAX: usize = 64 * 1024 * 1024 / UNIT_BYTES;
+
 /// Set when a watch loses its permit, to the error that ends it.
 type Displaced = Arc<SetOnce<Kind>>;
+type Table = Mutex<Shares<Displaced>>;
 
 /// The counters and settings that all watches of a node share.
 pub(crate) struct Watches {
     max: usize,
     per_tenant_max: usize,
-    open: Mutex<Shares<Displaced>>,
+    of_tenants: Table,
+    of_machines: Table,
+    /// An entry for each unit of the messages that wait for their watchers.
+    unsent: Table,
     pub(super) progress_every: Duration,
     pub(super) shutdown: Shutdown,
 }
@@ -35,34 +47,43 @@ pub(crate) struct Watches {
 pub(crate) struct WatchPermit {
     holder: Holder,
     ticket: Ticket,
+    /// This watch's entries in [`Watches::unsent`].
+    unsent: Vec<Ticket>,
     displaced: Displaced,
     pub(super) watches: Arc<Watches>,
 }
 
 impl Watches {
     pub(crate) fn new(limits: &Limits, shutdown: Shutdown) -> Arc<Self> {
-        let max = limits.watches_max;
-        let per_tenant_max = limits.watches_per_tenant_max;
-        let progress_every = Duration::from_millis(limits.watch_progress_ms);
-        Arc::new(Self { max, per_tenant_max, open: Mutex::default(), progress_every, shutdown })
+        Arc::new(Self {
+            max: limits.watches_max,
+            per_tenant_max: limits.watches_per_tenant_max,
+            of_tenants: Table::default(),
+            of_machines: Table::default(),
+            unsent: Table::default(),
+            progress_every: Duration::from_millis(limits.watch_progress_ms),
+            shutdown,
+        })
     }
 
     pub(crate) fn enter(self: &Arc<Self>, caller: &Caller) -> Result<WatchPermit> {
         let holder = Holder::of(caller);
-        let (tenant, group_max) = match &holder.group {
-            Group::Tenant(tenant) => (Some(tenant), self.per_tenant_max),
-            Group::Machine(_) | Group::Region => (None, WATCHES_PER_MACHINE_MAX),
+        let (tenant, bounds) = match &holder.group {
+            Group::Tenant(tenant) => (Some(tenant), Bounds { table: self.max, group: self.per_tenant_max }),
+            Group::Machine(_) | Group::Region => {
+                (None, Bounds { table: MACHINE_WATCHES_MAX, group: WATCHES_PER_MACHINE_MAX })
+            }
         };
         let error = |reached| match reached {
-            Reached::Table => Kind::NodeWatchesFull(self.max as u64),
+            Reached::Table => Kind::NodeWatchesFull(bounds.table as u64),
             Reached::Group => Kind::TenantWatchesFull(problem::Limit {
                 tenant: tenant.map(ToString::to_string),
-                limit: group_max as u64,
+                limit: bounds.group as u64,
             }),
         };
 
-        let mut open = self.open.lock();
-        match open.make_room(&holder, Bounds { table: self.max, group: group_max }) {
+        let mut open = self.open(&holder).lock();
+        match open.make_room(&holder, bounds) {
             Room::Free => {}
             // A tenant's limit displaces only its own watches, so the error names no other tenant.
             Room::Taken(other, reached) => _ = other.set(error(reached)),
@@ -71,11 +92,41 @@ impl Watches {
 
         let displaced = Displaced::default();
         let ticket = open.insert(&holder, Arc::clone(&displaced));
-        Ok(WatchPermit { holder, ticket, displaced, watches: Arc::clone(self) })
+        Ok(WatchPermit { holder, ticket, unsent: Vec::new(), displaced, watches: Arc::clone(self) })
+    }
+
+    /// The open watches among which those of `holder` count.
+    fn open(&self, holder: &Holder) -> &Table {
+        if matches!(holder.group, Group::Tenant(_)) { &self.of_tenants } else { &self.of_machines }
     }
 }
 
 impl WatchPermit {
+    /// Records how many bytes of messages wait for this watch's watcher. Beyond the budget, the
+    /// largest caller of the largest tenant loses the watch that has waited longest.
+    pub(super) fn set_unsent(&mut self, bytes: usize) {
+        let units = bytes / UNIT_BYTES;
+        if units == 0 && self.unsent.is_empty() {
+            return;
+        }
+
+        let mut table = self.watches.unsent.lock();
+        for ticket in self.unsent.drain(..) {
+            table.remove(&self.holder, ticket);
+        }
+        self.unsent.extend((0..units).map(|_| table.insert(&self.holder, Arc::clone(&self.displaced))));
+
+        while table.entries() > UNSENT_UNITS_MAX
+            && let Some(loser) = table.largest().and_then(|largest| table.remove_oldest(&largest))
+        {
+            _ = loser.set(Kind::SlowWatcher(()));
+        }
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
     /// Fails if another watch has taken this one's permit.
     pub(super) fn check(&self) -> Result<()> {
         self.displaced.get().map_or(Ok(()), |error| Err(error.clone().into()))
@@ -89,7 +140,8 @@ impl WatchPermit {
 
 impl Drop for WatchPermit {
     fn drop(&mut self) {
-        self.watches.open.lock().remove(&self.holder, self.ticket);
+        self.set_unsent(0);
+        self.watches.open(&self.holder).lock().remove(&self.holder, self.ticket);
     }
 }
 
@@ -124,5 +176,39 @@ mod tests {
         assert_eq!(kind(enter("d")), Some(Kind::NodeWatchesFull(3)));
         drop(second);
         assert!(enter("d").is_ok());
+    }
+
+    #[test]
+    fn all_machines_and_all_tenants_watches_fit_together() {
+        let limits = Limits::default();
+        let watches = Watches::new(&limits, Shutdown::new());
+        let of_machines = (0..2 * pi_types::limits::MACHINES_MAX).map(|number| Caller::Kubelet {
+            node_name: format!("m{}", number / 2).parse().unwrap(),
+            name: "kubelet".parse().unwrap(),
+            region: "eu".parse().unwrap(),
+        });
+        let of_tenants = (0..limits.watches_max).map(|number| user(&format!("t{number}")));
+
+        let permits = Vec::from_iter(of_machines.chain(of_tenants).map(|it| watches.enter(&it).unwrap()));
+        assert!(permits.iter().all(|permit| permit.check().is_ok()));
+        assert!(permits.len() < limits.streams_per_connection_max as usize);
+    }
+
+    #[test]
+    fn beyond_the_budget_the_tenant_with_the_most_unsent_data_loses_its_oldest() {
+        const QUARTER: usize = UNSENT_UNITS_MAX * UNIT_BYTES / 4;
+        let watches = Watches::new(&Limits::default(), Shutdown::new());
+        let mut permits = ["small", "large", "large", "large"].map(|it| watches.enter(&user(it)).unwrap());
+        permits.iter_mut().for_each(|permit| permit.set_unsent(QUARTER));
+        assert!(permits.iter().all(|permit| permit.check().is_ok()));
+
+        // The first watch of `large` is read, and gets further messages.
+        permits[1].set_unsent(QUARTER);
+        watches.enter(&user("new")).unwrap().set_unsent(UNIT_BYTES);
+        let ends = permits.each_ref().map(|permit| kind(permit.check()));
+        assert_eq!(ends, [None, None, Some(Kind::SlowWatcher(())), None]);
+
+        drop(permits);
+        assert_eq!(watches.unsent.lock().entries(), 0);
     }
 }

@@ -1,6 +1,7 @@
 //! How a pod, without its manifest and events, is listed, watched and sent to callers.
 
 use pi_proto::pods::v1::{Pod, PodStatus, WatchResponse};
+use pi_raft::Topic;
 use pi_state::{PodMeta, Read, query};
 use pi_types::phrases::{MACHINE_SILENT, POD_RELEASED, POD_UNBOUND, POD_UNKNOWN};
 use pi_types::{PodName, RegionName, TenantId};
@@ -43,6 +44,10 @@ impl Object for PodMeta {
     type Wire = Pod;
     type Event = WatchResponse;
     const TOKEN_KIND: &'static [u8] = b"watch-pods";
+
+    fn topic(tenant: TenantId) -> Topic {
+        Topic::Pods(tenant)
+    }
 
     fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>> {
         let changes = query::pod_changes(view, tenant, after, limit)?;

@@ -5,6 +5,7 @@
 //! need.
 
 use pi_proto::secrets::v1::{Secret, WatchResponse};
+use pi_raft::Topic;
 use pi_state::{Read, SecretMeta, Version, query};
 use pi_types::{RegionName, SECRET_TYPE, SecretName, TenantId};
 
@@ -42,6 +43,10 @@ impl Object for SecretMeta {
     type Wire = Secret;
     type Event = WatchResponse;
     const TOKEN_KIND: &'static [u8] = b"watch";
+
+    fn topic(tenant: TenantId) -> Topic {
+        Topic::Secrets(tenant)
+    }
 
     fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>> {
         let changes = query::changes(view, tenant, after, limit)?;

@@ -97,6 +97,8 @@ async fn a_pull_reads_only_its_own_namespace() {
     .await;
     let after_deletions = reads(&node, async { assert_eq!(pull(&node, "small", "app").await, "own") }).await;
     assert!(after_deletions < READS_MAX, "{after_deletions} records");
+    let of_large = reads(&node, async { assert_eq!(pull(&node, "large", "399-app").await, "s399") }).await;
+    assert!(of_large < READS_MAX, "the deletions have discarded the index: {of_large} records");
 
     let node = restart_and_settle(node, MANY + 1 - DELETED).await;
     let after_restart = reads(&node, async { assert_eq!(pull(&node, "small", "app").await, "own") }).await;
@@ -248,5 +250,51 @@ async fn a_pod_costs_the_same_beside_many_pods_of_a_lost_machine() {
         create_on(&node, "two", "m1").await;
     };
     let read = reads_until(&node, "two", both, is_explained).await;
+    assert!(read < READS_MAX, "{read} records");
+}
+
+#[tokio::test]
+async fn a_change_costs_the_same_beside_many_pods_of_a_watched_machine() {
+    let node = start(3_600_000).await;
+    let holder = add_machine(&node, "m1", MANY + 2).await;
+    for_each(MANY, async |number| create_on(&node, &format!("bound-{number}"), "m1").await).await;
+    create_on(&node, "last", "m1").await;
+    wait_for_pod(&node, "last", |pod| machine_of(pod) == "m1").await;
+
+    let request = holder.sign(machine_watch_request("m1", INSTANCE));
+    let mut watch = node.machines().watch(request).await.unwrap().into_inner();
+    while next_event(&mut watch).await != "synced" {}
+
+    let read = reads(&node, async {
+        node.create("unused").await.unwrap();
+        node.create("key").await.unwrap();
+        assert_eq!(next_event(&mut watch).await, "secret key 1");
+
+        create_on(&node, "new", "m1").await;
+        while next_event(&mut watch).await != "pod new" {}
+        delete_pod(&node, "new").await;
+        while next_event(&mut watch).await != "gone" {}
+    })
+    .await;
+    assert!(read < READS_MAX, "{read} records");
+}
+
+#[tokio::test]
+async fn a_page_that_large_pods_fill_reads_few_others() {
+    let (node, _) = with_waiting_pods().await;
+    let padding = format!(r#","hostname":"{}""#, "x".repeat(120_000));
+    for_each(5, async |number| create_pod(&node, &format!("a-large-{number}"), &padding).await).await;
+
+    let request = pods::ListRequest {
+        region: REGION.into(),
+        page_size: 500,
+        with_manifests: true,
+        ..Default::default()
+    };
+    let read = reads(&node, async {
+        let page = node.pods().list(tenant("acme", request)).await.unwrap().into_inner();
+        assert_eq!((page.pods.len(), page.next_page_token.is_empty()), (4, false));
+    })
+    .await;
     assert!(read < READS_MAX, "{read} records");
 }

@@ -54,6 +54,11 @@ impl Machine {
         wait_for_pod(&self.node, name, |pod| machine_of(pod) == "m1").await;
     }
 
+    async fn delete(&self, name: &str) {
+        let request = DeleteRequest { region: REGION.into(), name: name.into(), ..Default::default() };
+        self.node.pods().delete(tenant("acme", request)).await.unwrap();
+    }
+
     /// Opens a watch that stalls inside its listing until the test reads it. The node then sends
     /// all changes of that time together, however slow the test was.
     async fn stalled_watch(&self) -> Streaming<WatchResponse> {
@@ -151,11 +156,22 @@ async fn a_new_password_is_reported_before_a_pod_that_replaces_another() {
     let machine = Machine::start().await;
     let mut stream = machine.stalled_watch().await;
     machine.node.set_password("key", "new").await;
-    let delete = DeleteRequest { region: REGION.into(), name: "old".into(), ..Default::default() };
-    machine.node.pods().delete(tenant("acme", delete)).await.unwrap();
+    machine.delete("old").await;
     machine.bind("new").await;
 
     assert_changes(&mut stream, &["secret key 2", "pod new", "gone", "secret key 2"]).await;
+}
+
+#[tokio::test]
+async fn a_pod_with_the_name_of_a_deleted_one_is_new_and_its_secret_stays_watched() {
+    let machine = Machine::start().await;
+    let mut stream = machine.stalled_watch().await;
+    machine.delete("old").await;
+    machine.bind("old").await;
+    assert_changes(&mut stream, &["secret key 1", "pod old", "gone", "secret key 1"]).await;
+
+    machine.node.set_password("key", "new").await;
+    assert_eq!(next_event(&mut stream).await, "secret key 2");
 }
 
 /// A kubelet that reconnects still holds the payloads of its previous watch.
@@ -167,9 +183,7 @@ async fn a_listing_reports_secrets_before_and_after_its_pods() {
 
     let request = machine.kubelet.sign(machine_watch_request("m1", INSTANCE));
     let mut stream = machine.node.machines().watch(request).await.unwrap().into_inner();
-    let mut listing = read_listing(&mut stream).await;
-    // Pods are listed in the order of their random uids.
-    listing[2..4].sort();
+    let listing = read_listing(&mut stream).await;
     assert_eq!(listing, ["begin", "secret key 2", "pod new", "pod old", "secret key 2", "synced"]);
 }
 

@@ -1,6 +1,9 @@
 //! A node holds only a bounded amount of answers that a gateway has not taken yet.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use futures::future::try_join_all;
 use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::{ListCredentialsRequest, RestrictedGrant, Role};
 use pi_proto::pods::v1 as pods;
@@ -165,4 +168,45 @@ async fn an_unread_watch_reads_only_a_few_objects_ahead() {
     for _ in 0..=100 {
         watch.message().await.unwrap().unwrap();
     }
+}
+
+#[tokio::test]
+async fn unread_watches_share_a_budget_and_stop_no_other() {
+    const WATCH: &str = "/pi.pods.v1.Pods/Watch";
+    const PODS: usize = 8;
+    let node = Harness::start().await;
+    let gateway = Stalled::connect(&node).await;
+    let watch = pods::WatchRequest { region: REGION.into(), ..Default::default() };
+    let open = async |owner: &str| gateway.ask(WATCH, tenant(owner, watch.encode_to_vec().into())).await;
+
+    let prefix = vec!["p".repeat(60); 4].join(".");
+    let labels = BTreeMap::from_iter((0..32).map(|it| (format!("{prefix}/{it:063}"), "v".repeat(63))));
+    let create_large_pods = async |owner: &str| {
+        for number in 0..PODS {
+            let mut manifest: serde_json::Value = manifest_in(&format!("p{number}"), "").parse().unwrap();
+            manifest["metadata"]["labels"] = serde_json::json!(labels);
+            manifest["spec"]["nodeSelector"] = serde_json::json!(labels);
+            let manifest = manifest.to_string();
+            let request = pods::CreateRequest { region: REGION.into(), manifest, ..Default::default() };
+            node.pods().create(tenant(owner, request)).await.unwrap();
+        }
+    };
+
+    // Each watch has 190 kB unsent, so the 384 of six tenants exceed the budget of 64 MiB.
+    let mut unread = Vec::new();
+    for owner in ["a", "b", "c", "d", "e", "f"] {
+        create_large_pods(owner).await;
+        unread.push(open(owner).await.unwrap());
+        unread.extend(try_join_all((1..64).map(|_| open(owner))).await.unwrap());
+    }
+
+    create_large_pods("acme").await;
+    let mut read = node.pods().watch(tenant("acme", watch.clone())).await.unwrap().into_inner();
+    for _ in 0..PODS {
+        next_message(&mut read).await.pod.unwrap();
+    }
+
+    // The oldest watch has only the message that was already being written.
+    unread[0].message().await.unwrap();
+    assert_refused(unread[0].message().await.map(drop), Code::Unavailable, "OVERLOADED");
 }

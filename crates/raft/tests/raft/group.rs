@@ -14,7 +14,7 @@ use futures::future::join_all;
 use pi_raft::codec::encode_entry;
 use pi_raft::store::{LogRecord, Store as _};
 use pi_raft::types::{Entry, EntryPayload, LogId};
-use pi_raft::{BootstrapError, Options, ProposeError, ReadError, Role, Threads, Timing};
+use pi_raft::{BootstrapError, Options, ProposeError, ReadError, Role, Threads, Timing, Topic};
 use pi_state::{Outcome, Read, Reject, query};
 use pi_test_support::store::HANGS;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
@@ -339,8 +339,7 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
             cluster.nodes[&leader].status().unwrap().purged_index > behind + 100
         })
         .await;
-    let mut changed = cluster.nodes[&isolated].changed(&tenant("acme"));
-    changed.mark_unchanged();
+    let mut changed = cluster.nodes[&isolated].subscribe(Topic::Secrets(tenant("acme")));
     cluster.router.heal();
     // Writes continue while the follower catches up.
     cluster.write(&set_quota("last", 1)).await;
@@ -353,7 +352,7 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
     assert!(cluster.nodes[&isolated].credentials().get(&access_key()).is_some(), "credentials are loaded");
     assert!(seeds.has_changed().unwrap(), "watchers of the seeds are notified");
     assert!(cluster.nodes[&isolated].status().unwrap().snapshot_index > behind, "by snapshot");
-    assert!(changed.has_changed().unwrap(), "an installed snapshot wakes watchers");
+    assert!(changed.take().all, "an installed snapshot wakes watchers");
     let statuses = cluster.statuses();
     if statuses[&isolated].applied_index == statuses[&leader].applied_index {
         assert_eq!(statuses[&isolated].state_digest, statuses[&leader].state_digest);
@@ -505,15 +504,16 @@ async fn a_command_that_cannot_be_applied_does_not_reach_the_log() {
 #[tokio::test]
 async fn a_change_wakes_its_tenants_watchers_on_every_node() {
     let cluster = Cluster::formed(steady()).await;
-    let mut watchers: Vec<_> = cluster.nodes.values().map(|node| node.changed(&tenant("acme"))).collect();
-    let other = cluster.nodes[&1].changed(&tenant("other"));
-    let response = cluster.write(&create("acme", "one")).await;
-    for watcher in &mut watchers {
-        let seen =
-            tokio::time::timeout(crate::common::TIMEOUT, watcher.wait_for(|at| *at >= response.revision));
-        seen.await.unwrap().unwrap();
+    let secrets_of = |owner| Topic::Secrets(tenant(owner));
+    let mut watchers =
+        Vec::from_iter(cluster.nodes.values().map(|it| (it, it.subscribe(secrets_of("acme")))));
+    let mut other = cluster.nodes[&1].subscribe(secrets_of("other"));
+    cluster.write(&create("acme", "one")).await;
+    for (node, watcher) in &mut watchers {
+        tokio::time::timeout(TIMEOUT, watcher.changed()).await.unwrap();
+        assert_eq!(used(&*node.read_stale(), "acme"), 1);
     }
-    assert!(!other.has_changed().unwrap());
+    assert!(other.changed().now_or_never().is_none());
 }
 
 /// Token verification relies on the in-memory credentials alone.

@@ -105,7 +105,8 @@ impl Txn<'_> {
         self.unbind_pod(path, node, pod.uid)?;
         self.overlay.insert(UNBOUND_PODS, path, &Empty)?;
         // If the kubelet still runs, its watch must report that the pod is gone.
-        self.machines_touched.insert(node.clone());
+        let (tenant, ..) = path;
+        self.touch_machine_of(tenant, pod);
         pod.status = self.waiting(&format!("machine {node} was deleted; {POD_RELEASED}"));
         Ok(())
     }

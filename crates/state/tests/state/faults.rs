@@ -321,9 +321,9 @@ fn a_transaction_that_changes_nothing_writes_nothing() {
     let state = populated();
     let mut txn = Txn::begin(&state).expect("readable");
     txn.skip(3).expect("skipped");
-    let Applied { ops, touched, header, .. } = txn.finish().expect("finished");
+    let Applied { ops, secrets, pods, header, .. } = txn.finish().expect("finished");
     assert_eq!(ops, Ops::new());
-    assert!(touched.is_empty());
+    assert!(secrets.is_empty() && pods.is_empty());
     assert_eq!(header, Header::read(&state).expect("a header"));
 }
 

@@ -73,6 +73,7 @@ fn values() -> BTreeMap<&'static str, i128> {
         POD_EVENTS_MAX,
         POD_EVENT_MESSAGE_BYTES_MAX,
         MACHINES_MAX,
+        MACHINE_WATCHES_MAX,
         MACHINE_PODS_MAX,
         KUBELET_INFO_BYTES_MAX,
         POD_META_BYTES_MAX,

@@ -7,6 +7,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
+use pi_proto::nodes::v1::nodes_client::NodesClient;
 use pi_test_support::until;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
@@ -127,6 +128,22 @@ async fn unread_answers_leave_streams_to_clients_that_read() {
     node.script([vec![watch_event(1), watch_event(2), Part::Hang]]);
     other.watch(watch()).await.expect("the closed connection's permits are free");
     assert!(idle.message().now_or_never().is_none(), "the idle watch is still open");
+}
+
+#[tokio::test]
+async fn kubelets_and_tenants_take_no_streams_from_each_other() {
+    let [node] = nodes().await;
+    let (address, mut tenant) = gateway_and_address(std::slice::from_ref(&node), &[ONE_STREAM]).await;
+    node.script(std::iter::repeat_n(vec![watch_event(1), Part::Hang], 3));
+    let kubelet = NodesClient::connect(format!("http://{address}")).await.unwrap();
+    let watch_machine = async || {
+        let request = pi_proto::nodes::v1::WatchRequest { region: watch().region, ..Default::default() };
+        kubelet.clone().watch(request).await
+    };
+
+    let _first = watch_machine().await.unwrap();
+    let _of_tenant = tenant.watch(watch()).await.expect("the kubelet has left the only permit");
+    watch_machine().await.expect("a kubelet needs no permit of the tenants");
 }
 
 #[tokio::test]

@@ -64,12 +64,12 @@ fn check_effects(applied: &Applied, model: &Model, index: u64, answer: &Response
     let with_changed_pod: Vec<_> = with_changed_pod.map(|(id, _)| id.as_str()).collect();
     prop_assert_eq!(applied.pods.iter().map(|pod| pod.tenant.as_str()).collect::<Vec<_>>(), with_changed_pod);
 
-    let touched = model.tenants.iter().filter(|(_, tenant)| {
-        tenant.feed.back().is_some_and(|change| change.revision == index)
-            || tenant.pods.feed.back().is_some_and(|change| change.revision == index)
-    });
-    let touched: Vec<_> = touched.map(|(id, _)| id.as_str()).collect();
-    prop_assert_eq!(applied.touched.iter().map(|id| id.as_str()).collect::<Vec<_>>(), touched);
+    let with_changed_secret = model
+        .tenants
+        .iter()
+        .filter(|(_, tenant)| tenant.feed.back().is_some_and(|change| change.revision == index));
+    let with_changed_secret: Vec<_> = with_changed_secret.map(|(id, _)| id.as_str()).collect();
+    prop_assert_eq!(Vec::from_iter(applied.secrets.iter().map(|it| it.tenant.as_str())), with_changed_secret);
 
     let credentials = match &answer.outcome {
         _ if answer.replayed => Vec::new(),

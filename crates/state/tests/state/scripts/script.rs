@@ -162,7 +162,11 @@ impl Script {
         let applied = txn.finish()?;
         self.is_checked &= applied.ops.is_empty();
         self.state.absorb(applied.ops);
-        Ok((responses, applied.touched))
+        let of_secrets = applied.secrets.into_iter().map(|secret| secret.tenant);
+        let mut touched = Vec::from_iter(of_secrets.chain(applied.pods.into_iter().map(|pod| pod.tenant)));
+        touched.sort();
+        touched.dedup();
+        Ok((responses, touched))
     }
 
     fn command(&mut self, method: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
