@@ -220,9 +220,11 @@ impl Releases {
         self.domains.extend(values["domain"].as_str().map(|domain| (region, domain.to_owned())));
         self.write_hosts();
 
-        let seal = values["sealSecret"].as_str().unwrap();
+        // A region with a KMS has no seal keys.
+        let seal = values["sealSecret"].as_str().unwrap_or_default();
+        let seal_keys = secrets.get(seal).cloned().unwrap_or_default();
         for (id, config) in values["nodes"].as_object().unwrap() {
-            let files = secrets[&format!("pi-node-{id}")].clone().into_iter().chain(secrets[seal].clone());
+            let files = secrets[&format!("pi-node-{id}")].clone().into_iter().chain(seal_keys.clone());
             let (id, config) = (id.parse().unwrap(), config.as_str().unwrap());
             self.mount(region, id, config, files.collect());
             if held != Some(id) {
