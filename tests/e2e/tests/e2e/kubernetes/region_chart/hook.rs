@@ -103,8 +103,12 @@ impl Site {
         self.kubectl(&format!("delete pod {name} --ignore-not-found")).await.succeeded();
 
         let set = format!("/apis/apps/v1/namespaces/pi/statefulsets/pi-node-{id}");
-        let mut pod = self.kube.get(&set).await.unwrap().unwrap()["spec"]["template"].take();
+        let mut set = self.kube.get(&set).await.unwrap().unwrap();
+        let mut pod = set["spec"]["template"].take();
         pod["metadata"]["name"] = name.clone().into();
+        if let Some(revision) = set["status"]["updateRevision"].as_str() {
+            pod["metadata"]["labels"]["controller-revision-hash"] = revision.into();
+        }
         pod["spec"]["volumes"].as_array_mut().unwrap().push(json!({"name": "data", "emptyDir": {}}));
         self.kube.post(PODS, &pod).await.unwrap();
 

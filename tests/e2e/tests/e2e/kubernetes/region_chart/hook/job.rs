@@ -10,9 +10,6 @@ impl Site {
     async fn run_updated_pod(&self, id: u64) {
         self.start_pod(id, "True").await;
         let pod = format!("{PODS}/pi-node-{id}-0");
-        let latest = json!({"metadata": {"labels": {"controller-revision-hash": "latest"}}});
-        self.kube.patch(&pod, &latest).await.unwrap();
-
         let server = json!({"name": "node", "image": self.image, "state": {"running": {}}});
         let status = json!({"status": {"containerStatuses": [server]}});
         self.kube.patch(&format!("{pod}/status"), &status).await.unwrap();
