@@ -4,6 +4,7 @@
 //! **Invariant:** no check blocks a repair. One that needs the region's answer passes without it.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use pi_cluster_file::plan;
 use serde_json::Value;
@@ -136,7 +137,7 @@ impl Release<'_> {
     pub(super) async fn check_values(&self, found: &Findings) {
         let dir = self.file.beside("");
         if self.chart.generated_values(&dir).exists()
-            && let Err(failure) = self.chart.template(&dir, &Overrides::default()).await
+            && let Err(failure) = self.render_with(&dir, &Overrides::default(), Lookup::Off).await
         {
             found.refuse(self.cannot_render(&failure.to_string()));
         }
@@ -232,12 +233,17 @@ impl Release<'_> {
         overrides: &Overrides,
         lookup: Lookup,
     ) -> Result<Objects> {
-        let (chart, dir) = (&self.chart, preview.dir());
-        let rendered = match &self.applier {
+        let rendered = self.render_with(preview.dir(), overrides, lookup).await;
+        rendered.map_err(|failure| self.does_not_render(&failure, preview).no_effect())
+    }
+
+    /// `dir` has the generated values.
+    async fn render_with(&self, dir: &Path, overrides: &Overrides, lookup: Lookup) -> Result<Objects> {
+        let chart = &self.chart;
+        match &self.applier {
             Applier::Helm(helm) => helm.try_upgrade(chart, dir, overrides, lookup).await.map(|it| it.objects),
             Applier::GitOps => chart.template(dir, overrides).await,
-        };
-        rendered.map_err(|failure| self.does_not_render(&failure, preview).no_effect())
+        }
     }
 
     /// Checks that Helm manages the release, and that the upgrade loses none of its values. Returns

@@ -97,10 +97,7 @@ impl<'a> Plan<'a> {
         if args.hold.is_empty() {
             release.check_members(found);
         }
-        // Helm's arguments may set values that the files lack.
-        if args.kubernetes.helm_args.is_empty() {
-            release.check_values(found).await;
-        }
+        release.check_values(found).await;
         Ok(())
     }
 
