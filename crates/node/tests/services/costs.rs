@@ -87,6 +87,7 @@ async fn restart_and_settle(node: Harness, secrets: usize) -> Harness {
 async fn a_pull_reads_only_its_own_namespace() {
     let node = with_secrets().await;
     assert_eq!(pull(&node, "small", "app").await, "own");
+    assert_eq!(pull(&node, "large", "399-app").await, "s399");
 
     // More changes than the tenant's feed holds.
     const DELETED: usize = 130;

@@ -120,7 +120,8 @@ async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_mach
     let earlier = "earlier nodes are missing: node 1, node 2, node 3, node 4, node 5, node 6. ";
     assert_has(&alice.ends(&["secret", "audit", "second"], Exit::Success).await.err, &[earlier]);
     let (_, advice) = first.split_once("audit -f cluster.toml ").expect(&first);
-    let search = format!("audit {} --secret alice/default/second", advice.split('`').next().unwrap());
+    let of_all_nodes = advice.split(" >").next().unwrap().replace(" --node ID", "");
+    let search = format!("audit {of_all_nodes} --secret alice/default/second");
     let printed = run(&machines, &search, Exit::Success).await;
     assert_has(&printed, &["create_secret"]);
     assert_eq!(printed.matches(": whole, ").count(), 9, "{printed}");

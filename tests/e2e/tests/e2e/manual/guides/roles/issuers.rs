@@ -69,7 +69,7 @@ fn remove_github(site: &mut Site, without_github: &str) {
     site.must_run(&Anyone, &log_in(&job));
 
     site.follow(&disable);
-    assert!(!site.follow(&deploy).contains(site.issuers[GITHUB].url()));
+    assert_has(&site.follow(&deploy), &["No resources found"]);
     site.must_fail(&Anyone, &log_in(&job));
 
     // An outdated file brings the issuer back, but not the job's access.
