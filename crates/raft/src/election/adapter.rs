@@ -18,8 +18,8 @@
 //! - openraft reports its old role while it saves a vote (P23). `leader` and `leads` correct that.
 //! - A leader without a majority must pause its heartbeats, but openraft's own pause also stops its
 //!   entries (P27). `pauses_heartbeats` is used instead.
-//! - openraft starts an election whenever pre-votes succeed, even if it then abandons an earlier one,
-//!   or this node supports a rival by then. `PendingVotes` prevents both.
+//! - openraft starts an election whenever pre-votes succeed, even if it then abandons an earlier
+//!   one, or this node supports a rival by then. `PendingVotes` prevents both.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
