@@ -1,6 +1,6 @@
 //! Tests of kubectl compatibility and of safeguards against user mistakes, using the fake gateway.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Child;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -320,7 +320,7 @@ fn start_with_pod_first(home: &Home, verb: &str, name: &str) -> Child {
     let pod = home.run("run web --image=app --dry-run=client -o yaml").out;
     let documents = [pod, secret_manifest(name, payload), secret_manifest("hangs", payload)];
     home.file("all.yaml", &documents.join("---\n"), 0o600);
-    home.start(&[verb, "-f", "all.yaml"], home.directory.path())
+    home.start(&[verb, "-f", "all.yaml", "--request-timeout=60s"], home.directory.path())
 }
 
 #[test]
@@ -330,10 +330,12 @@ fn a_failed_write_is_reported_before_the_next_one_even_if_a_pod_comes_earlier() 
         let home = home_of(&fake);
         let mut child = start_with_pod_first(&home, verb, "refused");
 
-        // Unlike Ctrl-C, this signal leaves `pi` no time to print what it has held back.
         fake.await_hanging();
+        let first = BufReader::new(child.stderr.take().unwrap()).lines().next().unwrap().unwrap();
         child.kill().unwrap();
-        CommandOutput::from(child.wait_with_output().unwrap()).reports("error: all.yaml: document 2: ");
+
+        assert!(first.starts_with("error: all.yaml: document 2: "), "{first}");
+        assert_eq!(child.wait().unwrap().code(), None, "the next write still hangs");
     }
 }
 
