@@ -285,7 +285,8 @@ async fn a_region_that_was_set_up_by_hand_moves_to_the_file_and_is_renewed_witho
     for machine in [1, 2, 3, GATEWAY] {
         assert_fails(&install(&cluster, machine, &[]).await, "The new one has the same settings");
         let taken = install(&cluster, machine, &["--take-over"]).await;
-        assert!(taken.out.ends_with(": installed\n") && taken.err.is_empty(), "{taken:#?}");
+        assert!(taken.out.ends_with(": installed\n") && taken.err.lines().count() == 1, "{taken:#?}");
+        assert!(taken.err.contains("--take-over overrides the check"), "{taken:#?}");
     }
     assert!(cluster.root(1).join("etc/pi-region.toml.by-hand").exists());
 
