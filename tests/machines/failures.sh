@@ -53,7 +53,7 @@ names_each_cause
 fails deploy --wait 15s
 names_each_cause
 shows '^10.0.0.10: gateway: installed'
-! grep 'node/' "$work/log" || fail "the members have changed although machines fail"
+! grep '^node/' "$work/log" || fail "the members have changed although machines fail"
 ok "each command names a dead and a hanging machine, an unknown host key, a password for sudo and a missing package"
 
 trust_host 10.0.0.1
