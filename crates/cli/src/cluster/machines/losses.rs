@@ -1,5 +1,5 @@
 //! Finds the [`losses`] of a deployment on machines. It asks each gateway what it serves and shows.
-//! A gateway that does not answer refuses nothing.
+//! A gateway or a machine that does not answer refuses nothing.
 
 use std::collections::BTreeMap;
 
@@ -27,8 +27,7 @@ pub(super) async fn check(
     for (gateway, running) in in_use(file).await {
         file.check_verifiable(gateway, &running.certificates, found, cx)?;
         losses::check_names(file, gateway, &running.certificates, found);
-        // A machine whose dry run has failed may still get its gateway's file.
-        if facts(&gateway.host).is_none_or(|it| it.drops_region) {
+        if facts(&gateway.host).is_some_and(|it| it.drops_region) {
             let lacking = running.regions.iter().filter(|name| !file.all_regions.contains(name));
             lacking.for_each(|name| losses::refuse_dropped_region(name, found));
         }
