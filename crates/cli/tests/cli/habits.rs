@@ -1,6 +1,6 @@
 //! Tests of kubectl compatibility and of safeguards against user mistakes, using the fake gateway.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::process::Child;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use pi_test_support::{CommandOutput, Exit};
 
 use crate::fake::Fake;
-use crate::home::{Home, client_of, create, home_of, numbered_manifests, secret_manifest, two_regions};
+use crate::home::{
+    Home, client_of, create, home_of, lines_of, numbered_manifests, secret_manifest, two_regions,
+};
 
 const ID: &str = "--request-id";
 
@@ -331,7 +333,8 @@ fn a_failed_write_is_reported_before_the_next_one_even_if_a_pod_comes_earlier() 
         let mut child = start_with_pod_first(&home, verb, "refused");
 
         fake.await_hanging();
-        let first = BufReader::new(child.stderr.take().unwrap()).lines().next().unwrap().unwrap();
+        let next_line = lines_of(child.stderr.take().unwrap());
+        let first = next_line();
         child.kill().unwrap();
 
         assert!(first.starts_with("error: all.yaml: document 2: "), "{first}");

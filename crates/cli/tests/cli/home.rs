@@ -1,9 +1,11 @@
 //! Runs the `pi` binary with a temporary home directory and a clean environment.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use pi_test_support::{CommandOutput, Exit};
 use tempfile::TempDir;
@@ -151,4 +153,12 @@ pub fn numbered_manifests(numbers: impl IntoIterator<Item = u32>) -> String {
     let manifest =
         |number| secret_manifest(&format!("s{number}"), r#"{"auths":{"r.io":{"auth":"Ym9iOnB3"}}}"#);
     numbers.into_iter().map(manifest).collect::<Vec<_>>().join("---\n")
+}
+
+/// Returns a function that reads the next line of `output`, with a 30 s timeout.
+pub fn lines_of(output: impl Read + Send + 'static) -> impl Fn() -> String {
+    let (sender, lines) = mpsc::sync_channel(1_000);
+    let mut reader = BufReader::new(output).lines().map_while(Result::ok);
+    std::thread::spawn(move || reader.try_for_each(|line| sender.send(line)));
+    move || lines.recv_timeout(Duration::from_secs(30)).expect("pi prints a line")
 }

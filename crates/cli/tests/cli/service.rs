@@ -1,14 +1,13 @@
 //! Tests of the secret commands against the fake gateway: requests, output and exit codes.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::sync::atomic::Ordering;
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use pi_test_support::{CommandOutput, Exit};
 
 use crate::fake::Fake;
-use crate::home::{Home, create, home_of, numbered_manifests};
+use crate::home::{Home, create, home_of, lines_of, numbered_manifests};
 
 /// A tenant in `us-central1`. The cluster also has `eu-west1` (up) and `asia-east1` (down).
 fn home() -> Home {
@@ -210,14 +209,6 @@ fn a_watch_prints_existing_secrets() {
     );
     let table = home.pi(&["secret", "watch", "--once"]).out;
     assert!(table.starts_with("EVENT     NAME ") && table.contains("\nADDED     x "), "{table}");
-}
-
-/// Returns a function that reads the next line of `output`, with a 30 s timeout.
-fn lines_of(output: impl Read + Send + 'static) -> impl Fn() -> String {
-    let (sender, lines) = mpsc::sync_channel(1_000);
-    let mut reader = BufReader::new(output).lines().map_while(Result::ok);
-    std::thread::spawn(move || reader.try_for_each(|line| sender.send(line)));
-    move || lines.recv_timeout(Duration::from_secs(30)).expect("pi prints a line")
 }
 
 #[test]
