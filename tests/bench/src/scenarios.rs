@@ -120,6 +120,7 @@ pub async fn measure(run: &Run, dir: &Path, programs: &Programs) -> Result<Vec<T
     for case in &run.cases {
         let measured = match case {
             Case::Pull => on_new_clusters(run, dir, pull::measure).await,
+            Case::SecondRegion => large_and_small(run, dir, pull::with_second_region, pull::measure).await,
             Case::Lookup => on_new_clusters(run, dir, lookup::measure).await,
             Case::Overload => on_new_clusters(run, dir, overload::measure).await,
             Case::Flood => on_new_clusters(run, dir, flood::measure).await,

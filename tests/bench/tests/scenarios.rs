@@ -55,8 +55,9 @@ fn bad_options_are_refused_before_anything_is_started_or_written() {
 /// One test, because concurrent runs would starve each other.
 #[test]
 fn every_case_runs_and_checks_its_answers() {
-    let [pull, lookup] = tables("--cases pull,lookup").try_into().unwrap();
+    let [pull, second_region, lookup] = tables("--cases pull,second-region,lookup").try_into().unwrap();
     assert!(figure(&pull, "pulls/s") > 0.0);
+    assert_eq!([&pull, &second_region].map(|table| figure(table, "regions")), [1.0, 2.0]);
     assert!(figure(&lookup, "p50 relative to alone") > 0.0);
 
     let floods = "--floods creates,accesses,expensive,new-tokens";

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use pi_client::admin::Role;
 use pi_dev::Keys;
+use pi_types::RegionName;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -24,6 +25,8 @@ pub struct Plugin {
     program: PathBuf,
     /// The cluster's directory, which has the configuration and receives the plugin's hints.
     dir: PathBuf,
+    /// All regions of the cluster, separated by commas.
+    regions: String,
     environment: Vec<(String, String)>,
     keys: Vec<Keys>,
     /// `Accessor` for a build that does not have the role pull.
@@ -57,8 +60,16 @@ impl Plugin {
         };
         let keys = concurrently(credentials, |number| tenants[number % tenants.len()].keys(role)).await?;
 
-        let dir = subject.cluster.spec().dir.clone();
-        Ok(Self { program, dir, environment: options.plugin_env.clone(), keys, role })
+        let spec = subject.cluster.spec();
+        let regions = spec.regions.iter().map(RegionName::as_str).collect::<Vec<_>>().join(",");
+        Ok(Self {
+            program,
+            dir: spec.dir.clone(),
+            regions,
+            environment: options.plugin_env.clone(),
+            keys,
+            role,
+        })
     }
 
     /// Runs the plugin once, and checks its answer.
@@ -80,6 +91,7 @@ impl Plugin {
             .env_clear()
             .env("PI_CONFIG", self.dir.join("config"))
             .env("XDG_RUNTIME_DIR", &self.dir)
+            .env("PI_REGION", &self.regions)
             .env("PI_ACCESS_KEY", keys.access_key_id.as_str())
             .env("PI_SECRET_KEY", keys.secret_key.to_text().as_str())
             .envs(self.environment.iter().map(|(key, value)| (key, value)))

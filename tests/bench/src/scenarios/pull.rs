@@ -1,9 +1,11 @@
-//! The case `pull`: each operation is a new plugin process, a new connection and a new token.
+//! The cases `pull` and `second-region`: each operation is a new plugin process, a new connection
+//! and a new token.
 
 use std::sync::Arc;
 
 use anyhow::Result;
 use pi_client::admin::Role;
+use pi_dev::Spec;
 
 use super::generate::closed_loop;
 use super::meter::Cpu;
@@ -12,10 +14,18 @@ use super::table::{Round, Table};
 use super::tenants::Tenant;
 use super::{Subject, in_rounds, window};
 use crate::args::Run;
+use crate::servers::Variant;
 
 const TENANTS: usize = 16;
 /// More than the 500 connections per second that a gateway accepts from one address.
 const CREDENTIALS: usize = 512;
+
+/// Gives the large cluster a second region, which the plugin then asks too.
+pub(super) fn with_second_region(variant: Variant, spec: &mut Spec) {
+    if variant != Variant::Small {
+        spec.regions.push("other".parse().expect("a valid label"));
+    }
+}
 
 pub(super) async fn measure(subjects: &[Subject], run: &Run) -> Result<Vec<Table>> {
     let mut plugins = Vec::new();
@@ -41,6 +51,7 @@ async fn round(subject: &Subject, plugin: &Arc<Plugin>, run: &Run) -> Result<Rou
 
     let mut round = Round::default();
     round.require_success("pulls", &tally);
+    round.add("regions", subject.cluster.spec().regions.len() as f64);
     round.add("pulls/s", tally.per_second());
     round.add("p50 ms", tally.latency_ms(0.5));
     round.add("p99 ms", tally.latency_ms(0.99));

@@ -10,7 +10,7 @@ use pi_types::docker_config;
 use pi_types::limits::SECRETS_QUOTA_MAX;
 use zeroize::Zeroizing;
 
-use crate::target::{self, REGION};
+use crate::target;
 
 /// The registry, user and password of the login that pulls ask for.
 pub const REGISTRY: &str = "registry.example.com";
@@ -19,66 +19,82 @@ pub const PASSWORD: &str = "correct-horse-battery-staple";
 /// Number of concurrent requests during the setup.
 const CONCURRENT: usize = 64;
 
-/// A tenant with the largest quota.
+/// A tenant with the largest quota, and with the same objects in every region.
 pub struct Tenant {
     name: String,
     /// Has the role admin.
     pub credential: Credential,
-    /// A client with that credential, for the setup.
+    /// A client of the first region with that credential, for the setup.
     pub client: Client,
-    operator: Client,
+    /// One for each region.
+    operators: Vec<Client>,
 }
 
 impl Tenant {
     pub async fn create_all(cluster: &Cluster, count: usize) -> Result<Vec<Self>> {
-        let operator = cluster.operator(REGION)?;
-        let tenants = concurrently(count, |number| Self::create(&operator, target::tenant(number)));
+        let regions = cluster.spec().regions.iter();
+        let operators =
+            regions.map(|region| cluster.operator(region.as_str())).collect::<Result<Vec<_>>>()?;
+        let tenants = concurrently(count, |number| Self::create(&operators, target::tenant(number)));
         tenants.await.context("cannot create the tenants")
     }
 
-    async fn create(operator: &Client, name: String) -> Result<Self> {
+    async fn create(operators: &[Client], name: String) -> Result<Self> {
         let quota = SetQuotaRequest {
             tenant: name.clone(),
             secrets_max: Some(SECRETS_QUOTA_MAX),
             ..SetQuotaRequest::default()
         };
-        operator.set_quota(quota, CallOptions::default()).await?;
+        for operator in operators {
+            operator.set_quota(quota.clone(), CallOptions::default()).await?;
+        }
 
-        let credential = register(operator, &name, Role::Admin).await?.credential();
-        let client = operator.with_credential(credential.clone());
-        Ok(Self { name, credential, client, operator: operator.clone() })
+        let credential = register_everywhere(operators, &name, Role::Admin).await?.credential();
+        let client = operators[0].with_credential(credential.clone());
+        Ok(Self { name, credential, client, operators: operators.to_vec() })
     }
 
     /// Creates another credential of this tenant.
     pub async fn keys(&self, role: Role) -> Result<Keys> {
-        register(&self.operator, &self.name, role).await
+        register_everywhere(&self.operators, &self.name, role).await
     }
 
     /// Creates a secret.
     pub async fn store(&self, name: &str, payload: Vec<u8>) -> Result<()> {
         let request = secrets::CreateRequest { name: name.to_owned(), payload, ..Default::default() };
-        let created = self.client.create(request, CallOptions::default()).await;
-        created.map(drop).with_context(|| format!("cannot create secret {name}"))
+        for operator in &self.operators {
+            let admin = operator.with_credential(self.credential.clone());
+            let created = admin.create(request.clone(), CallOptions::default()).await;
+            created.with_context(|| format!("cannot create secret {name}"))?;
+        }
+        Ok(())
     }
 }
 
-async fn register(operator: &Client, tenant: &str, role: Role) -> Result<Keys> {
+async fn register_everywhere(operators: &[Client], tenant: &str, role: Role) -> Result<Keys> {
+    let keys = Keys::generate()?;
     let grant = Grant::Tenant(TenantGrant { tenant: tenant.to_owned(), roles: vec![role.into()] });
-    register_grant(operator, grant, CallOptions::default()).await
+    for operator in operators {
+        operator.create_credential(registration(&keys, grant.clone()), CallOptions::default()).await?;
+    }
+    Ok(keys)
 }
 
 /// Creates a credential in the region of the `operator`'s client.
 pub async fn register_grant(operator: &Client, grant: Grant, options: CallOptions) -> Result<Keys> {
     let keys = Keys::generate()?;
-    let request = CreateCredentialRequest {
+    operator.create_credential(registration(&keys, grant), options).await?;
+    Ok(keys)
+}
+
+fn registration(keys: &Keys, grant: Grant) -> CreateCredentialRequest {
+    CreateCredentialRequest {
         region: String::new(),
         access_key_id: keys.access_key_id.to_string(),
         public_key: keys.secret_key.public_key().as_bytes().to_vec(),
         principal: "pi-bench".to_owned(),
         grant: Some(grant),
-    };
-    operator.create_credential(request, options).await?;
-    Ok(keys)
+    }
 }
 
 /// Runs `step` for the numbers below `count`, and returns the results in order.
