@@ -24,8 +24,8 @@ const WATCHES_PER_MACHINE_MAX: usize = 4;
 /// Unsent messages are counted in whole units of this size. So a watch with less, which the number
 /// of watches bounds, is never ended for it.
 pub(super) const UNIT_BYTES: usize = 4 * 1024;
-/// The budget for the unsent messages of all watches.
-const UNSENT_UNITS_MAX: usize = 64 * 1024 * 1024 / UNIT_BYTES;
+/// The budget for the unsent messages of a [`Pool`].
+const UNSENT_UNITS_MAX: usize = 32 * 1024 * 1024 / UNIT_BYTES;
 
 /// Set when a watch loses its permit, to the error that ends it.
 type Displaced = Arc<SetOnce<Kind>>;
@@ -35,19 +35,25 @@ type Table = Mutex<Shares<Displaced>>;
 pub(crate) struct Watches {
     max: usize,
     per_tenant_max: usize,
-    of_tenants: Table,
-    of_machines: Table,
-    /// An entry for each unit of the messages that wait for their watchers.
-    unsent: Table,
+    of_tenants: Pool,
+    of_machines: Pool,
     pub(super) progress_every: Duration,
     pub(super) shutdown: Shutdown,
+}
+
+/// The watches that can displace each other.
+#[derive(Default)]
+struct Pool {
+    open: Table,
+    /// An entry for each unit of the messages that wait for their watchers.
+    unsent: Table,
 }
 
 /// Counts as one watch until it is dropped or displaced.
 pub(crate) struct WatchPermit {
     holder: Holder,
     ticket: Ticket,
-    /// This watch's entries in [`Watches::unsent`].
+    /// This watch's entries in [`Pool::unsent`].
     unsent: Vec<Ticket>,
     displaced: Displaced,
     pub(super) watches: Arc<Watches>,
@@ -58,9 +64,8 @@ impl Watches {
         Arc::new(Self {
             max: limits.watches_max,
             per_tenant_max: limits.watches_per_tenant_max,
-            of_tenants: Table::default(),
-            of_machines: Table::default(),
-            unsent: Table::default(),
+            of_tenants: Pool::default(),
+            of_machines: Pool::default(),
             progress_every: Duration::from_millis(limits.watch_progress_ms),
             shutdown,
         })
@@ -82,7 +87,7 @@ impl Watches {
             }),
         };
 
-        let mut open = self.open(&holder).lock();
+        let mut open = self.pool(&holder).open.lock();
         match open.make_room(&holder, bounds) {
             Room::Free => {}
             // A tenant's limit displaces only its own watches, so the error names no other tenant.
@@ -95,8 +100,7 @@ impl Watches {
         Ok(WatchPermit { holder, ticket, unsent: Vec::new(), displaced, watches: Arc::clone(self) })
     }
 
-    /// The open watches among which those of `holder` count.
-    fn open(&self, holder: &Holder) -> &Table {
+    fn pool(&self, holder: &Holder) -> &Pool {
         if matches!(holder.group, Group::Tenant(_)) { &self.of_tenants } else { &self.of_machines }
     }
 }
@@ -110,7 +114,7 @@ impl WatchPermit {
             return;
         }
 
-        let mut table = self.watches.unsent.lock();
+        let mut table = self.watches.pool(&self.holder).unsent.lock();
         for ticket in self.unsent.drain(..) {
             table.remove(&self.holder, ticket);
         }
@@ -141,7 +145,7 @@ impl WatchPermit {
 impl Drop for WatchPermit {
     fn drop(&mut self) {
         self.set_unsent(0);
-        self.watches.open(&self.holder).lock().remove(&self.holder, self.ticket);
+        self.watches.pool(&self.holder).open.lock().remove(&self.holder, self.ticket);
     }
 }
 
@@ -152,6 +156,14 @@ mod tests {
     fn user(tenant: &str) -> Caller {
         let (tenant, name) = (tenant.parse().unwrap(), "ci".parse().unwrap());
         Caller::Tenant { tenant, name, roles: pi_auth::Roles::ALL, namespaces: None }
+    }
+
+    fn kubelet(number: usize) -> Caller {
+        Caller::Kubelet {
+            node_name: format!("m{number}").parse().unwrap(),
+            name: "kubelet".parse().unwrap(),
+            region: "eu".parse().unwrap(),
+        }
     }
 
     fn kind<T>(result: Result<T>) -> Option<Kind> {
@@ -182,11 +194,7 @@ mod tests {
     fn all_machines_and_all_tenants_watches_fit_together() {
         let limits = Limits::default();
         let watches = Watches::new(&limits, Shutdown::new());
-        let of_machines = (0..2 * pi_types::limits::MACHINES_MAX).map(|number| Caller::Kubelet {
-            node_name: format!("m{}", number / 2).parse().unwrap(),
-            name: "kubelet".parse().unwrap(),
-            region: "eu".parse().unwrap(),
-        });
+        let of_machines = (0..2 * pi_types::limits::MACHINES_MAX).map(|number| kubelet(number / 2));
         let of_tenants = (0..limits.watches_max).map(|number| user(&format!("t{number}")));
 
         let permits = Vec::from_iter(of_machines.chain(of_tenants).map(|it| watches.enter(&it).unwrap()));
@@ -209,6 +217,22 @@ mod tests {
         assert_eq!(ends, [None, None, Some(Kind::SlowWatcher(())), None]);
 
         drop(permits);
-        assert_eq!(watches.unsent.lock().entries(), 0);
+        assert_eq!(watches.of_tenants.unsent.lock().entries(), 0);
+    }
+
+    #[test]
+    fn unsent_data_of_machines_ends_no_watch_of_a_tenant() {
+        let watches = Watches::new(&Limits::default(), Shutdown::new());
+        let of_machine = |number| {
+            let mut permit = watches.enter(&kubelet(number)).unwrap();
+            permit.set_unsent(8 * UNIT_BYTES);
+            permit
+        };
+        let of_machines = Vec::from_iter((0..UNSENT_UNITS_MAX / 8).map(of_machine));
+
+        let mut of_tenant = watches.enter(&user("acme")).unwrap();
+        of_tenant.set_unsent(48 * UNIT_BYTES);
+        assert_eq!(kind(of_tenant.check()), None);
+        assert!(of_machines.iter().all(|permit| permit.check().is_ok()));
     }
 }

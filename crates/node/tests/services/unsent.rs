@@ -192,9 +192,9 @@ async fn unread_watches_share_a_budget_and_stop_no_other() {
         }
     };
 
-    // Each watch has 190 kB unsent, so the 384 of six tenants exceed the budget of 64 MiB.
+    // Each watch has 190 kB unsent, so the 192 of three tenants exceed the budget of 32 MiB.
     let mut unread = Vec::new();
-    for owner in ["a", "b", "c", "d", "e", "f"] {
+    for owner in ["a", "b", "c"] {
         create_large_pods(owner).await;
         unread.push(open(owner).await.unwrap());
         unread.extend(try_join_all((1..64).map(|_| open(owner))).await.unwrap());
