@@ -71,7 +71,7 @@ impl<'a> Generator<'a> {
         outcome.map(|()| report)
     }
 
-    /// Generates with a copy of `keys`, and changes nothing else.
+    /// Generates into a temporary directory, and changes nothing else.
     pub(super) async fn preview(&self, options: &[OsString]) -> Result<Preview> {
         let mut preview = Preview::create(self.file)?;
         let options = [options, &[option("--preview", preview.dir())]].concat();

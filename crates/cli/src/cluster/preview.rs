@@ -1,4 +1,4 @@
-//! The directory in which `pi-region generate` shows what it would write. It has a copy of `keys`,
+//! The directory in which `pi-region generate` shows what it would write. It has the servers' keys,
 //! so it lies below `hosts`, which Git ignores, and is deleted as soon as possible.
 //!
 //! Several commands may have a preview at the same time. Each holds a shared lock on the cluster
@@ -61,7 +61,7 @@ impl Preview {
     }
 
     /// Replaces this preview's paths in a message. The operator must repair the original files, not
-    /// their copies.
+    /// the links to them.
     pub(super) fn of_originals(&self, message: &str) -> String {
         let name = self.dir.file_name().unwrap_or_default().display();
         message.replace(&format!("{HOSTS}/{name}/"), "")

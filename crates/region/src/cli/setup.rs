@@ -46,7 +46,7 @@ pub(crate) struct Generate {
     /// `pi cluster restore`, which no longer name the backup.
     #[arg(long, hide = true)]
     repair: bool,
-    /// Write everything below this directory, with a copy of `keys`. For the dry runs of `pi`.
+    /// Write everything below this directory, with links to `keys`. For the dry runs of `pi`.
     #[arg(long, value_name = "DIR", hide = true, conflicts_with = "import")]
     preview: Option<PathBuf>,
     #[command(flatten)]

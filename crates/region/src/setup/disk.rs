@@ -2,7 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -48,15 +48,18 @@ pub(super) fn create_dir(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Copies the files below `from`, with their modes, into a directory with mode 0700.
-pub(super) fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+/// Gives a directory with mode 0700 a symbolic link to each file below `from`. [`write()`] replaces
+/// a link, and leaves its target unchanged.
+pub(super) fn link_files(from: &Path, to: &Path) -> Result<()> {
     create_dir(to)?;
-    for path in entries(from) {
-        let copy = to.join(path.file_name().unwrap_or_default());
+    // Git follows no link to a file of rules.
+    for path in entries(from).into_iter().filter(|path| !path.ends_with(git::RULES_FILE)) {
+        let link = to.join(path.file_name().unwrap_or_default());
         if path.is_dir() {
-            copy_dir(&path, &copy)?;
-        } else if path.is_file() {
-            fs::copy(&path, &copy).with_context(|| format!("cannot copy {}", path.display()))?;
+            link_files(&path, &link)?;
+        } else {
+            let linked = std::path::absolute(&path).and_then(|target| symlink(target, &link));
+            linked.with_context(|| format!("cannot create {}", link.display()))?;
         }
     }
     Ok(())

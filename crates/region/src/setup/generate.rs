@@ -110,7 +110,7 @@ impl NodeChoice {
 pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<Outcome> {
     let mut directory = Directory::open(file, options)?;
     if let Some(preview) = options.preview {
-        directory.keys = directory.keys.copy_to(preview.join(KEYS))?;
+        directory.keys = directory.keys.linked_in(preview.join(KEYS))?;
     }
 
     let mut text = match options.backup {

@@ -42,9 +42,10 @@ impl Keys {
         Self(KeyPaths::beside(file))
     }
 
-    /// Copies the directory, if it exists, with its modes.
-    pub(super) fn copy_to(&self, dir: PathBuf) -> Result<Self> {
-        disk::copy_dir(&self.dir, &dir)?;
+    /// The same keys in `dir`, where they can be changed without effect. They are only linked, so
+    /// that an interrupted command leaves no copy of the CA's key.
+    pub(super) fn linked_in(&self, dir: PathBuf) -> Result<Self> {
+        disk::link_files(&self.dir, &dir)?;
         Ok(Self(KeyPaths { dir }))
     }
 

@@ -245,6 +245,19 @@ async fn dry_run(cluster: &Generated, file: &Path) -> CommandOutput {
 }
 
 #[tokio::test]
+async fn a_preview_changes_no_key_and_has_no_copy_of_the_cas() {
+    let cluster = generated(THREE_NODES).await;
+    let (keys, preview) = (files_below(&cluster.path("keys")), cluster.path("../preview"));
+    let options = ["--renew", "--format=1", &format!("--preview={}", preview.display())];
+    assert_succeeds(&cluster.generate(&options).await.unwrap(), "Wrote");
+    assert!(files_below(&cluster.path("keys")) == keys);
+
+    fs::remove_file(cluster.path("keys/ca/ca.key")).unwrap();
+    let ca_key = &keys[&cluster.path("keys/ca/ca.key")];
+    assert!(files_below(&preview).values().all(|content| content != ca_key));
+}
+
+#[tokio::test]
 async fn a_dry_run_shows_what_would_change_and_changes_nothing() {
     let cluster = generated(THREE_NODES).await;
     let (first, file) = (clone(&cluster, "first").await.join(cluster.host(1)), cluster.bundle(1));
