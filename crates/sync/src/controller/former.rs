@@ -28,8 +28,17 @@ const DOUBT_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Formers {
     /// `None` while the namespaces or a source cannot be read.
     doubts: Option<Vec<Doubt>>,
-    /// Each former copy, and since when no doubt has held it.
-    copies: BTreeMap<Key, Option<Instant>>,
+    copies: BTreeMap<Key, Former>,
+}
+
+/// A former copy.
+#[derive(Default)]
+struct Former {
+    /// The identity in its mark. It stays when the sync's credential is replaced, because no rule
+    /// writes the copy again.
+    marked_by: Option<Rc<Identity>>,
+    /// Since when no doubt has held it.
+    free_since: Option<Instant>,
 }
 
 /// What happens to a former copy. The texts have reason and remedy.
@@ -106,9 +115,15 @@ impl Controller<'_> {
         is_read.then(|| Doubt::all(rules, &cache.selected, has_secrets))
     }
 
+    /// The identity whose mark shows that an object without a rule is this sync's.
+    pub(super) fn former_identity(&self, key: &Key) -> Option<Rc<Identity>> {
+        let marked_by = self.formers.borrow().copies.get(key).and_then(|copy| copy.marked_by.clone());
+        marked_by.or_else(|| self.identity.borrow().clone())
+    }
+
     /// The namespace in Pi that a Secret came from, if it is a former copy. Keeps track of those.
     pub(super) fn former_source(&self, key: &Key) -> Option<String> {
-        let (identity, mut cache) = (self.identity.borrow(), self.cache.borrow_mut());
+        let (identity, mut cache) = (self.former_identity(key), self.cache.borrow_mut());
         let observed = cache.secrets.get(&key.namespace, &key.name);
         let source = identity.as_ref().zip(observed.as_ref()).and_then(|(identity, observed)| {
             identity.source_of(&self.region.owner, &key.namespace, observed)
@@ -120,7 +135,7 @@ impl Controller<'_> {
             copies.remove(key);
             return None;
         };
-        copies.entry(key.clone()).or_default();
+        copies.entry(key.clone()).or_default().marked_by = identity;
 
         // The accounts must also lose the name if a user deletes a held copy.
         if !self.options.service_accounts.is_empty() {
@@ -137,7 +152,7 @@ impl Controller<'_> {
 
         let Formers { doubts, copies } = &mut *self.formers.borrow_mut();
         let Some(doubts) = doubts else { return Fate::Unknown };
-        let since = copies.entry(key.clone()).or_default();
+        let since = &mut copies.entry(key.clone()).or_default().free_since;
         if let Some(text) = self.why_held(key, source, doubts) {
             *since = None;
             return Fate::Held(text);

@@ -178,7 +178,8 @@ impl<'a> Controller<'a> {
     /// The job for a source that no rule copies into the object's namespace.
     fn former_job<'j>(&'j self, key: &'j Key, trigger: Trigger, source: &'j str) -> Option<Job<'j>> {
         let source = self.region.former_source(source)?;
-        Some(Job { is_selected: false, has_rule: false, ..self.job(key, trigger, source) })
+        let identity = self.former_identity(key);
+        Some(Job { is_selected: false, has_rule: false, identity, ..self.job(key, trigger, source) })
     }
 
     fn job<'j>(&'j self, key: &'j Key, trigger: Trigger, source: PiNamespace<'j>) -> Job<'j> {

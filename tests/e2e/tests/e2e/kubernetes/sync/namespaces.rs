@@ -168,6 +168,33 @@ async fn a_sync_marks_its_copies_again_when_its_key_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_awaits_its_deletion_is_not_forgotten_when_the_key_is_replaced() {
+    let Some((cluster, site)) = Site::shared().await else { return };
+    site.grant("pi-sync", None).await;
+    site.create("regcred", "first").await;
+    let (kept, dropped) =
+        (site.plain_namespace("team-a", &[]).await, site.plain_namespace("dropped", &[]).await);
+    let sync = site.sync(&[&format!("{}-*", site.name)], &[]);
+    for namespace in [&kept, &dropped] {
+        site.await_copy(namespace, "regcred", "first").await;
+    }
+    end(sync).await;
+
+    let sync = site.sync(&[&format!("{}-team-*", site.name)], &[]);
+    sync.await_logged("the copy is deleted after 300 s").await;
+    site.create_credential("successor", &site.name).await;
+    std::fs::rename(site.file("successor"), site.file("credential")).unwrap();
+    site.operator.ok(&["credential", "disable", &format!("{}:credential", site.name)]).await;
+    sync.await_logged(&format!("{kept}: secret/regcred updated")).await;
+
+    // A deletion in Pi ends the wait.
+    let admin = Pi::of(&cluster, &site.name).await.unwrap();
+    admin.ok(&["secret", "delete", "regcred", "-r", US]).await;
+    site.await_gone(&dropped, "regcred").await;
+    end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_named_namespace_gets_its_copies_when_it_appears() {
     let Some((_cluster, site)) = Site::shared().await else { return };
     site.create("regcred", "first").await;
