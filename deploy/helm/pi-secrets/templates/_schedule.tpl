@@ -8,7 +8,7 @@ The longest time between two runs of that schedule, in seconds, rounded up to th
 the schedule restricts. A schedule that skips a month counts as yearly.
 */}}
 {{- define "pi.backupEvery" -}}
-{{- $schedule := include "pi.backupSchedule" . | trim | lower }}
+{{- $schedule := regexReplaceAll `^(cron_)?tz=\S+\s+` (include "pi.backupSchedule" . | trim | lower) "" }}
 {{- range $number, $day := list "sun" "mon" "tue" "wed" "thu" "fri" "sat" }}
 {{- $schedule = regexReplaceAll (printf `\b%s\b` $day) $schedule (toString $number) }}
 {{- end }}

@@ -206,6 +206,7 @@ async fn the_nodes_expect_a_backup_within_the_longest_pause_of_the_schedule() {
         ("@every 1h30m", 90 * 60),
         ("30  8-18/2,22 * * *", 10 * HOUR),
         ("0 3 * * *", DAY),
+        ("CRON_TZ=Europe/Berlin 0 3 * * *", DAY),
         ("0 * * * 1-5", 3 * DAY),
         ("0 3 * * mon-fri", 3 * DAY),
         ("0 3 1,15 * *", 17 * DAY),
