@@ -187,6 +187,38 @@ users:
     }
 
     #[test]
+    fn empty_strings_of_a_template_are_unset_fields() {
+        let file = |cluster: &str, context: &str, user: &str| {
+            let text = format!(
+                "clusters: [{{name: c, cluster: {{server: s, {cluster}}}}}]\n\
+                 contexts: [{{name: x, context: {{user: u, {context}}}}}]\n\
+                 users: [{{name: u, user: {{token: t, {user}}}}}]\nkind:\n"
+            );
+            ConfigFile::parse(&text).unwrap().config
+        };
+        let empty = file("certificate-authority: ''", "namespace: '', region: ''", "access-key: ''");
+        assert_eq!(empty, file("", "", ""));
+        assert_eq!(empty.kind, "Config");
+
+        let command = |fields: &str| file("", "", &format!("exec: {{command: c, {fields}}}"));
+        assert_eq!(
+            command("args: [a, ~], env: [{name: N}]"),
+            command("args: [a, ''], env: [{name: N, value: ''}]")
+        );
+    }
+
+    #[test]
+    fn yaml_that_only_kubectl_accepts_gets_its_cause() {
+        for (text, cause) in [
+            ("current-context: 'canary'# note\n", "put a space before the comment"),
+            ("users: [{name: canary, user: {exec: {args: [a, -]}}}]\n", "put a single - in quotes"),
+        ] {
+            let reason = ConfigFile::parse(text).unwrap_err();
+            assert!(reason.contains(cause) && !reason.contains("canary"), "{reason}");
+        }
+    }
+
+    #[test]
     fn view_and_debug_hide_secrets_and_invalid_access_keys() {
         let config = ConfigFile::parse(SAMPLE).unwrap().config;
         let shown = config.redacted().to_yaml().unwrap();

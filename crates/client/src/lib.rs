@@ -68,6 +68,8 @@ mod private_file;
 pub mod settings;
 mod tokens;
 mod watch;
+#[doc(hidden)]
+pub mod yaml_syntax;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_saphyr::ExternalMessageSource;
 use zeroize::Zeroizing;
 
 use self::entries::{
@@ -16,6 +17,7 @@ use self::entries::{
 };
 use self::unknown::{Extensible as _, Known, Section, UnknownFields, WithUnknown};
 use crate::options::Unusable;
+use crate::yaml_syntax;
 
 /// Replaces secret keys and tokens in `pi config view`, as in kubectl.
 pub const REDACTED: &str = "REDACTED";
@@ -170,7 +172,7 @@ impl Config {
                         their entries begins with `- name:`";
             syntax_error(&error, text, what)
         })?;
-        if known.kind != "Config" {
+        if !["Config", ""].contains(&known.kind.as_str()) {
             return Err(format!("kind is {:?}, expected \"Config\"", known.kind));
         }
         unknown.check_spelling(&TOP, &SECTIONS, TOP.place, text)?;
@@ -179,7 +181,7 @@ impl Config {
         for (kind, name, unknown) in known.unknown_of_entries() {
             unknown.check_spelling(kind.section(), &SECTIONS, &kind.place(name), text)?;
         }
-        Ok(Self { unknown, ..known })
+        Ok(Self { unknown, kind: Self::default().kind, ..known })
     }
 
     /// The names and places of the harmless unknown fields.
@@ -226,6 +228,11 @@ pub(crate) fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saph
 /// The message for a YAML syntax error. The parser's own message could quote a secret key.
 pub(crate) fn syntax_error(error: &serde_saphyr::Error, text: &str, what: &str) -> String {
     let what = match error.without_snippet() {
+        serde_saphyr::Error::ExternalMessage { source, .. }
+            if let ExternalMessageSource::Parser(error) = &**source =>
+        {
+            &*yaml_syntax::cause(error, text)
+        }
         serde_saphyr::Error::MultipleDocuments { .. } => "the file must have only one YAML document",
         serde_saphyr::Error::DuplicateMappingKey { .. } => "a field is given twice. Remove one of the two",
         _ => what,
@@ -244,4 +251,11 @@ pub(crate) fn null_is_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<
     field: D,
 ) -> Result<T, D::Error> {
     Ok(Option::<T>::deserialize(field)?.unwrap_or_default())
+}
+
+/// Reads `""` as an unset field, as kubectl does. A template writes it for a missing value.
+pub(crate) fn empty_is_unset<'de, D: Deserializer<'de>, T: Default + PartialEq + Deserialize<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(Option::<T>::deserialize(field)?.filter(|value| *value != T::default()))
 }

@@ -6,8 +6,10 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 
 use base64::Engine;
+use pi_client::yaml_syntax;
 use pi_types::document::{Node, Text};
 use serde_json::Value;
 use serde_saphyr::granit_parser::{
@@ -32,6 +34,12 @@ pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) what: Cow<'static, str>,
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}, column {}: {}", self.line, self.column, self.what)
+    }
 }
 
 /// The documents of a text, and the warnings about them.
@@ -277,47 +285,12 @@ impl<'t> Reader<'t> {
         self.budget.count_copy(bytes).map_err(|what| problem_at(span, what))
     }
 
-    /// Converts a parser error, with hints for common mistakes and for what only kubectl accepts.
-    /// Never quotes the input, which may contain credentials.
     fn explained(&self, error: &ScanError) -> Problem {
-        let line = error.marker().line();
-        let column = error.marker().col() + 1;
-        let near = self.text.lines().skip(line.saturating_sub(2)).take(2);
-        let has = |c: char| near.clone().any(|line| line.contains(c));
-        let rest = self.text.lines().nth(line.saturating_sub(1)).unwrap_or_default().chars().skip(column - 1);
-        let word = String::from_iter(rest.take_while(|c| !c.is_whitespace()));
-
         let what = match error.kind() {
-            ErrorKind::RecursionLimitExceeded => TOO_DEEP,
-            ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation => {
-                "not valid YAML: indent with spaces, not with tabs"
-            }
-            _ if word.starts_with('*') && word.ends_with(':') => {
-                "not valid YAML: put a space between the alias and the colon"
-            }
-            ErrorKind::UnknownAnchor => "an alias refers to an undefined anchor",
-            ErrorKind::BomInsideDocument => "unexpected byte order mark inside the document. Remove it",
-            ErrorKind::CommentNotSeparated => "not valid YAML: put a space before the comment's #",
-            ErrorKind::PlainScalarStartsWithDashFlowIndicator | ErrorKind::BlockEntryInFlowCollection => {
-                "not valid YAML: inside brackets, put a single - in quotes"
-            }
-            ErrorKind::UnknownQuotedScalarEscape => {
-                "not valid YAML: this string has an unknown escape. In double quotes, write \\' as ', and a \
-                 backslash as \\\\"
-            }
-            _ if near.clone().any(|line| line.starts_with("```")) => {
-                "not valid YAML: remove the Markdown code fence (```)"
-            }
-            _ if has('\u{a0}') => "not valid YAML: replace the non-breaking space with a normal space",
-            _ if has('\t') => "not valid YAML: indent with spaces, not with tabs",
-            // The parser's own message would show the character.
-            ErrorKind::UnexpectedCharacter { .. } => {
-                "not valid YAML: unexpected character. Put the value in quotes"
-            }
-            kind => return Problem { line, column, what: format!("not valid YAML: {kind}").into() },
+            ErrorKind::RecursionLimitExceeded => TOO_DEEP.into(),
+            _ => yaml_syntax::cause(error, self.text),
         };
-
-        Problem { line, column, what: what.into() }
+        Problem { line: error.marker().line(), column: error.marker().col() + 1, what }
     }
 }
 
@@ -364,18 +337,17 @@ fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Res
     }
 }
 
-/// The documents as the JSON that Kubernetes makes of them. `None` if the text is not valid YAML,
-/// or an object has a key twice.
-pub(crate) fn to_json(text: &str) -> Option<Vec<Value>> {
-    let documents = read(text, &mut Budget::default()).ok()?.documents;
-    if documents.iter().any(|document| document.duplicate_key().is_some()) {
-        return None;
+/// The documents as the JSON that Kubernetes makes of them. Fails if the text is not valid YAML, or
+/// an object has a key twice. The error quotes no value.
+pub(crate) fn to_json(text: &str) -> Result<Vec<Value>, String> {
+    let documents = read(text, &mut Budget::default()).map_err(|error| error.to_string())?.documents;
+    if let Some(key) = documents.iter().find_map(Node::duplicate_key) {
+        return Err(format!("the field {key} is given twice. Remove one of the two"));
     }
-    Some(documents.iter().map(Node::to_json).collect())
+    Ok(documents.iter().map(Node::to_json).collect())
 }
 
 /// Describes the first YAML syntax error and its position. `None` if the text is valid.
 pub(crate) fn syntax_error(text: &str) -> Option<String> {
-    let error = read(text, &mut Budget::default()).err()?;
-    Some(format!("line {}, column {}: {}", error.line, error.column, error.what))
+    Some(read(text, &mut Budget::default()).err()?.to_string())
 }

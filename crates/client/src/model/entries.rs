@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keyless::{Keyless, LoginCommand, credential_in};
 use super::unknown::{Extensible, Known, Section, UnknownFields, with_unknown};
-use super::{REDACTED, null_is_empty};
+use super::{REDACTED, empty_is_unset, null_is_empty};
 use crate::hidden::Hidden;
 use crate::options::{Authority, Unusable};
 
@@ -76,15 +76,15 @@ impl EntryKind {
 pub struct Cluster {
     /// PEM file with the CA certificates used to verify the gateway. A relative path is relative to
     /// the configuration file.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub certificate_authority: Option<PathBuf>,
     /// Inline CA certificates: base64-encoded PEM, as in a kubeconfig. `certificate-authority`
     /// takes precedence.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub certificate_authority_data: Option<String>,
     /// The cluster name that tokens are signed for, as configured on its nodes. Default: this
     /// entry's name.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<String>,
     /// Connects to the cluster without TLS. Allowed only on loopback.
     #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "std::ops::Not::not")]
@@ -93,7 +93,7 @@ pub struct Cluster {
     #[serde(deserialize_with = "null_is_empty")]
     pub server: String,
     /// The proxy for the gateways, which may contain a password. It is validated when it is used.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub proxy_url: Option<Hidden>,
     #[serde(flatten, skip_deserializing)]
     pub(crate) unknown: UnknownFields,
@@ -135,18 +135,18 @@ pub struct Context {
     pub cluster: String,
     /// The secret in which `docker login` stores credentials and from which `docker logout` deletes
     /// them. If unset, both commands are refused.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub login_secret: Option<String>,
     /// The namespace that commands use. Default: `default`. The plugins search all namespaces of a
     /// comma-separated list, and commands use the first.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// Comma-separated secrets that the Docker and Kubernetes plugins search for credentials.
     /// Default: all secrets in the namespace.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub pull_secrets: Option<String>,
     /// The region, or comma-separated regions, that commands use. Default: the user's region.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// Name of a user.
     #[serde(deserialize_with = "null_is_empty")]
@@ -161,24 +161,24 @@ pub struct Context {
 #[non_exhaustive]
 pub struct User {
     /// Access key of an API credential.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub access_key: Option<Hidden>,
     /// Secret key that belongs to `access-key`.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<Hidden>,
     /// Claims, without proof, to be an operator of this name; for development clusters on the same
     /// machine.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub insecure_operator: Option<String>,
     /// Claims, without proof, to be this tenant; for development clusters on the same machine.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub insecure_tenant: Option<String>,
     /// Default region of this user.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// A bearer token, sent as it is. `oidc:ACCESS_KEY` stands for the tokens that a job or a pod
     /// gets from its platform.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub token: Option<Hidden>,
     /// See [`Keyless`]. This field and the next are private, because `requires` must list them.
     #[serde(skip_serializing_if = "Option::is_none")]

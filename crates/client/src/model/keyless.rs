@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{REDACTED, null_is_empty};
 use crate::hidden::Hidden;
@@ -71,7 +71,7 @@ pub struct LoginCommand {
     /// A name to find in `PATH`, or a path. A relative path is relative to the configuration file.
     pub command: String,
     /// The arguments, which may contain a client secret. No shell reads them.
-    #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "arguments", skip_serializing_if = "Vec::is_empty")]
     pub args: Vec<Hidden>,
     /// Variables in addition to those of this process.
     #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "Vec::is_empty")]
@@ -87,6 +87,12 @@ pub struct LoginCommand {
     pub provide_cluster_info: bool,
 }
 
+/// Reads a list in which an item without a value is an empty argument, as in kubectl.
+fn arguments<'de, D: Deserializer<'de>>(field: D) -> Result<Vec<Hidden>, D::Error> {
+    let items: Vec<Option<Hidden>> = null_is_empty(field)?;
+    Ok(items.into_iter().map(Option::unwrap_or_default).collect())
+}
+
 /// An environment variable of a [`LoginCommand`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -95,7 +101,7 @@ pub struct LoginVariable {
     /// Its name.
     pub name: String,
     /// Its value.
-    #[serde(deserialize_with = "null_is_empty")]
+    #[serde(default, deserialize_with = "null_is_empty")]
     pub value: Hidden,
 }
 

@@ -58,7 +58,7 @@ impl Objects {
     /// they may be Secrets.
     pub(super) fn parse(yaml: &str, source: &str) -> Result<Self> {
         let documents = manifest::yaml::to_json(yaml)
-            .ok_or_else(|| Failure::local(format!("{source} is not valid YAML")))?;
+            .map_err(|why| Failure::local(format!("cannot read {source}: {why}")))?;
         Ok(Self(documents.into_iter().filter(Value::is_object).collect()))
     }
 

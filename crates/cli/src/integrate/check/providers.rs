@@ -61,11 +61,7 @@ pub(super) fn load(path: &Path) -> Result<Vec<Provider>, String> {
     let mut providers = Vec::new();
     for file in files {
         let bytes = read_file(&file, FILE_BYTES_MAX).map_err(|failure| failure.to_string())?;
-        let parsed = parse(&bytes).map_err(|why| {
-            let hint = pi_types::text::paste_hint(&*bytes);
-            format!("an error in {} would prevent the kubelet from starting: {why}{hint}", file.display())
-        });
-        providers.extend(parsed?);
+        providers.extend(parse(&bytes, &file)?);
     }
 
     let mut names = BTreeSet::new();
@@ -78,19 +74,26 @@ pub(super) fn load(path: &Path) -> Result<Vec<Provider>, String> {
     }
 }
 
-/// `None` for invalid YAML, or for several documents that are not empty.
-fn only_document(text: &str) -> Option<Value> {
-    let mut documents = yaml::to_json(text)?.into_iter().filter(|document| !document.is_null());
-    let first = documents.next().unwrap_or(Value::Null);
-    documents.next().is_none().then_some(first)
+/// Errors quote no value, because `env` and `args` may hold a key.
+fn parse(bytes: &[u8], file: &Path) -> Result<Vec<Provider>, String> {
+    let (file, hint) = (file.display(), pi_types::text::paste_hint(bytes));
+    let stops_kubelet =
+        |why| format!("an error in {file} would prevent the kubelet from starting: {why}{hint}");
+    let text = pi_types::text::read(bytes).map_err(|why| stops_kubelet(why.to_string()))?;
+
+    // The kubelet accepts a few forms that are not valid YAML, so it may still start.
+    let documents = yaml::to_json(&text).map_err(|why| format!("cannot read {file}: {why}{hint}"))?;
+    providers_in(documents).map_err(stops_kubelet)
 }
 
-/// Errors quote no value, because `env` and `args` may hold a key.
-fn parse(bytes: &[u8]) -> Result<Vec<Provider>, String> {
-    let text = pi_types::text::read(bytes).map_err(|why| why.to_string())?;
+/// Takes JSON values, so that an unquoted number fails as a string, as in Kubernetes.
+fn providers_in(documents: Vec<Value>) -> Result<Vec<Provider>, String> {
+    let mut documents = documents.into_iter().filter(|document| !document.is_null());
+    let document = documents.next().unwrap_or(Value::Null);
+    if documents.next().is_some() {
+        return Err("the file must have only one YAML document".to_owned());
+    }
 
-    // Parse into a `Value` first, so that an unquoted number fails as a string, as in Kubernetes.
-    let document = only_document(&text).ok_or("the file is not valid YAML")?;
     let config: Config = serde_json::from_value(document).map_err(|error| match error.to_string() {
         text if text.starts_with("missing field") || text.starts_with("unknown field") => text,
         _ => format!(
@@ -178,9 +181,10 @@ providers:
 
     #[test]
     fn a_file_that_stops_the_kubelet_is_refused_without_quoting_values() {
-        assert!(parse(VALID.as_bytes()).is_ok());
-        assert!(parse(format!("---\n{VALID}---\n").as_bytes()).is_ok());
-        assert!(parse(VALID.replace("hidden", "0x0123456789abcdef0123456789abcdef").as_bytes()).is_ok());
+        let parse = |text: &str| parse(text.as_bytes(), Path::new("providers.yaml"));
+        assert!(parse(VALID).is_ok());
+        assert!(parse(&format!("---\n{VALID}---\n")).is_ok());
+        assert!(parse(&VALID.replace("hidden", "0x0123456789abcdef0123456789abcdef")).is_ok());
 
         let token = "tokenAttributes: {serviceAccountTokenAudience: pi, requireServiceAccount: true}\n  env:";
         for (from, to, expected) in [
@@ -198,11 +202,12 @@ providers:
             ("1m30s", "10", "wrong type"),
             ("value: hidden", "value: 7", "wrong type"),
             ("{name: PI_SECRET_KEY, value: hidden}", "PI_SECRET_KEY=hidden", "wrong type"),
-            ("providers:", "kind: hidden\nproviders:", "not valid YAML"),
-            ("hidden}]\n", "hidden}]\n---\nkind: Other\n", "not valid YAML"),
+            ("providers:", "kind: hidden\nproviders:", "the field kind is given twice"),
+            ("1m30s", "'1m30s'# hidden", "put a space before the comment"),
+            ("hidden}]\n", "hidden}]\n---\nkind: Other\n", "only one YAML document"),
             ("env:", token, "missing field `cacheType`"),
         ] {
-            let why = parse(VALID.replace(from, to).as_bytes()).err().unwrap_or_default();
+            let why = parse(&VALID.replace(from, to)).err().unwrap_or_default();
             assert!(why.contains(expected) && !why.contains("hidden"), "{to}: {why}");
         }
     }
