@@ -20,7 +20,7 @@ use crate::failure::Result;
 /// The records of each of the regions `names` that answers. The others only get a warning, because
 /// their outage must not block a repair. `region` is the one that is restored.
 ///
-/// Fails if a region has disabled the caller. That revocation would reach the restored region
+/// Fails if a region has disabled the caller. That revocation may reach the restored region
 /// before the restore could finish.
 pub(super) async fn of_regions(
     file: &ClusterFile<'_>,
