@@ -12,6 +12,16 @@ use crate::marker::{Expect, Rebootstrap};
 use crate::position::log_id;
 use crate::rocks::{Options, RocksStore};
 
+/// The compiler's flags decide this, and a later flag can silently override them.
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn an_open_reports_checksums_in_hardware() {
+    let dir = Dir::formatted();
+    drop(dir.open());
+    let log = fs::read_to_string(dir.path().join("db/LOG")).unwrap();
+    assert!(log.contains("Fast CRC32 supported: Supported on x86"), "{log}");
+}
+
 #[test]
 fn log_state_and_vote_survive_a_reopen() {
     let dir = Dir::formatted();
