@@ -5,9 +5,11 @@
 //! no other code may touch their keys. They stay cached for the next transaction: every change
 //! needs its tenant's record, and reading it from the state always reads a RocksDB file.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use indexmap::IndexMap;
 use pi_types::TenantId;
+use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
 use crate::digest::PairHash;
 use crate::keys::tenant::Tenant;
@@ -39,12 +41,22 @@ pub(crate) struct CachedTenant {
     is_in_use: bool,
 }
 
+impl CachedTenant {
+    fn read(base: &dyn Read, tenant: Option<&TenantId>) -> Result<Self, Fatal> {
+        let key = TENANTS.key(tenant);
+        let stored = base.get(&key)?;
+        let record = stored.as_ref().map_or(Ok(Tenant::default()), |value| TENANTS.decode(&key, value))?;
+        Ok(Self { record, oldest: Default::default(), key, stored, is_in_use: false })
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Tenants {
-    records: BTreeMap<Box<str>, CachedTenant>,
-    /// The tenants that the current transaction uses, with their records before it. `flush`
-    /// compares only these, and not the whole cache.
-    in_use: Vec<(Box<str>, Tenant)>,
+    /// Deterministic: the hash has no random seed, and the order is that of insertion.
+    records: IndexMap<Box<str>, CachedTenant, Xxh3DefaultBuilder>,
+    /// The indexes of the records that the current transaction uses, with their values before it.
+    /// `flush` compares only these, and not the whole cache.
+    in_use: Vec<(usize, Tenant)>,
 }
 
 impl Tenants {
@@ -55,28 +67,23 @@ impl Tenants {
         tenant: Option<&TenantId>,
     ) -> Result<&mut CachedTenant, Fatal> {
         let name = scope(tenant);
-        // Two lookups, because `entry` would copy the name on every call.
-        if !self.records.contains_key(name) {
-            let key = TENANTS.key(tenant);
-            let stored = base.get(&key)?;
-            let record =
-                stored.as_ref().map_or(Ok(Tenant::default()), |value| TENANTS.decode(&key, value))?;
-            let cached = CachedTenant { record, oldest: Default::default(), key, stored, is_in_use: false };
-            self.records.insert(name.into(), cached);
-        }
-        let cached = self.records.get_mut(name).expect("the tenant's record was just inserted");
+        let index = match self.records.get_index_of(name) {
+            Some(index) => index,
+            None => self.records.insert_full(name.into(), CachedTenant::read(base, tenant)?).0,
+        };
+
+        let cached = &mut self.records[index];
         if !cached.is_in_use {
             cached.is_in_use = true;
-            self.in_use.push((name.into(), cached.record));
+            self.in_use.push((index, cached.record));
         }
         Ok(cached)
     }
 
     /// Writes the changed records. A record that equals the default is deleted.
     pub(crate) fn flush(&mut self, overlay: &mut Overlay<'_>) -> Result<(), Fatal> {
-        for (name, before) in self.in_use.drain(..) {
-            let cached =
-                self.records.get_mut(&name).expect("a loaded tenant record stays cached until it is written");
+        for (index, before) in self.in_use.drain(..) {
+            let cached = &mut self.records[index];
             cached.is_in_use = false;
             if cached.record != before {
                 let value = (cached.record != Tenant::default()).then(|| codec::encode(&cached.record));
