@@ -227,7 +227,11 @@ impl<'a> Directory<'a> {
             write_hosts(&mut output, bundles)?;
             clients::write_prometheus(&mut output, cluster, &certificates.trusted, scraper.as_ref())?;
         }
-        clients::write_pi_config(&mut output, file, cluster, keys, &certificates.trusted)?;
+
+        // A preview would copy the operator's key, which only a clone without a `config` needs.
+        if options.preview.is_none() || !file.with_file_name(CONFIG).exists() {
+            clients::write_pi_config(&mut output, file, cluster, keys, &certificates.trusted)?;
+        }
         for warning in certificates.warnings().into_iter().chain(public::warnings(file, cluster)) {
             options.warnings.add(warning);
         }

@@ -245,12 +245,13 @@ async fn dry_run(cluster: &Generated, file: &Path) -> CommandOutput {
 }
 
 #[tokio::test]
-async fn a_preview_changes_no_key_and_has_no_copy_of_the_cas() {
+async fn a_preview_changes_no_key_and_copies_neither_the_cas_nor_the_operators() {
     let cluster = generated(THREE_NODES).await;
     let (keys, preview) = (files_below(&cluster.path("keys")), cluster.path("../preview"));
     let options = ["--renew", "--format=1", &format!("--preview={}", preview.display())];
     assert_succeeds(&cluster.generate(&options).await.unwrap(), "Wrote");
     assert!(files_below(&cluster.path("keys")) == keys);
+    assert!(!preview.join("config").exists());
 
     fs::remove_file(cluster.path("keys/ca/ca.key")).unwrap();
     let ca_key = &keys[&cluster.path("keys/ca/ca.key")];
