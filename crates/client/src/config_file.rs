@@ -196,13 +196,14 @@ users:
             );
             ConfigFile::parse(&text).unwrap().config
         };
-        let empty = file("certificate-authority: ''", "namespace: '', region: ''", "access-key: ''");
+        let empty =
+            file("certificate-authority: ''", "namespace: '', region: ''", "access-key: '', audience: ''");
         assert_eq!(empty, file("", "", ""));
         assert_eq!(empty.kind, "Config");
 
         let command = |fields: &str| file("", "", &format!("exec: {{command: c, {fields}}}"));
         assert_eq!(
-            command("args: [a, ~], env: [{name: N}]"),
+            command("args: [a, ~], env: [{name: N}], interactiveMode: ''"),
             command("args: [a, ''], env: [{name: N, value: ''}]")
         );
     }

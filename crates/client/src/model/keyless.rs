@@ -120,6 +120,7 @@ pub enum InteractiveMode {
     Never,
     /// It does if standard input is a terminal.
     #[default]
+    #[serde(alias = "")]
     IfAvailable,
     /// It runs only if standard input is a terminal.
     Always,
