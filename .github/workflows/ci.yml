@@ -27,7 +27,7 @@ jobs:
       - uses: actions/cache@v5
         with:
           path: ~/.cache/ccache
-          key: ccache-quick-${{ hashFiles('Cargo.lock', '.cargo/c++') }}
+          key: ccache-quick-${{ hashFiles('Cargo.lock', '.cargo/c++', '.cargo/config.toml') }}
           restore-keys: ccache-quick-
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: sudo apt-get update && sudo apt-get install --yes ccache docker-registry libclang-dev skopeo

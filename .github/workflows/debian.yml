@@ -30,7 +30,7 @@ jobs:
       - uses: actions/cache@v5
         with:
           path: ~/.cache/ccache
-          key: ccache-debian-${{ hashFiles('Cargo.lock', '.cargo/c++') }}
+          key: ccache-debian-${{ hashFiles('Cargo.lock', '.cargo/c++', '.cargo/config.toml') }}
           restore-keys: ccache-debian-
       - uses: mamba-org/setup-micromamba@v3
         with:
