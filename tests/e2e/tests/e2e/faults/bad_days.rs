@@ -110,7 +110,12 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
         metrics.lines().any(refuses).then_some(())
     };
     eventually("the leader's metrics show that it refuses writes", reported).await.unwrap();
-    let (code, ready) = scrape(cluster.process(Role::Region, US, first), "/readyz?verbose").await.unwrap();
+    // While leadership moves, a node knows no leader, and is not ready for that reason.
+    let has_leader = || async {
+        let answer = scrape(cluster.process(Role::Region, US, first), "/readyz?verbose").await;
+        answer.filter(|(_, ready)| ready.contains("[+] leader: "))
+    };
+    let (code, ready) = eventually("the full node knows the leader", has_leader).await.unwrap();
     assert!(code == 200 && ready.contains("[!] disk: "), "{code} {ready}");
 
     // The nodes must restart with only their own reserve as free space.
