@@ -196,8 +196,7 @@ users:
             );
             ConfigFile::parse(&text).unwrap().config
         };
-        let empty =
-            file("certificate-authority: ''", "namespace: '', region: ''", "access-key: '', audience: ''");
+        let empty = file("certificate-authority: ''", "namespace: '', region: ''", "access-key: ''");
         assert_eq!(empty, file("", "", ""));
         assert_eq!(empty.kind, "Config");
 

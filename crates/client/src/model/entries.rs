@@ -181,7 +181,7 @@ pub struct User {
     #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
     pub token: Option<Hidden>,
     /// See [`Keyless`]. This field and the next are private, because `requires` must list them.
-    #[serde(deserialize_with = "empty_is_unset", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) audience: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) exec: Option<LoginCommand>,
