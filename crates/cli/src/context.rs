@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use pi_runtime::files::{read_at_most, read_bounded};
+use pi_runtime::misplaced::without_keys;
 use pi_types::terminal::{escaped, escaped_lines};
 use zeroize::Zeroizing;
 
@@ -272,7 +273,7 @@ impl Context {
 
     /// Like [`Context::note`], but changes no command in the text.
     pub(crate) fn show(&self, text: &str) {
-        let line = format!("{}\n", escaped_lines(&self.changes.corrected(text)));
+        let line = format!("{}\n", escaped_lines(&without_keys(&self.changes.corrected(text))));
         self.printer.print(Stream::Err, line.as_bytes());
     }
 

@@ -37,6 +37,10 @@ Options:
   --cache SECONDS    Maximum time that the kubelet caches a login; 0 disables caching. Default: 10
 ";
 
+/// The error for a word that is no option. The word may be a variable with a token.
+const STRAY_ARGUMENT: &str = "unexpected argument (not shown): `args` takes only options, and variables belong \
+                              under `env`; see --help";
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Request {
@@ -77,9 +81,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
         None => {}
         Some("--help") => return Ok(Zeroizing::new(format!("{USAGE}{OPTIONS}").into_bytes())),
         Some("--version") => return Ok(Zeroizing::new(VERSION_LINE.into())),
-        Some(word) => {
-            return Err(Fault::other(format!("unexpected argument {word:?}; see --help")));
-        }
+        Some(_) => return Err(Fault::other(STRAY_ARGUMENT)),
     }
 
     let invalid = |_| Fault::other("--cache: expected a whole number of seconds, such as --cache=60");

@@ -17,3 +17,21 @@ fn each_plugin_prints_its_version_without_a_configuration() {
         );
     }
 }
+
+#[test]
+fn no_error_shows_a_misplaced_key_or_token() {
+    let key = format!("pisk_canary{}", "A".repeat(37));
+    let hidden = "<a secret key, not shown>";
+    for (program, line, expected) in [
+        (env!("CARGO_BIN_EXE_pi-credential-provider"), "PI_TOKEN=canary".to_owned(), "belong under `env`"),
+        (env!("CARGO_BIN_EXE_docker-credential-pi"), format!("--context {key} list"), hidden),
+        (env!("CARGO_BIN_EXE_docker-credential-pi"), format!("--region {key} list"), hidden),
+        (env!("CARGO_BIN_EXE_docker-credential-pi"), format!("--{key} get"), hidden),
+    ] {
+        let mut plugin = Command::new(program);
+        let output = plugin.args(line.split(' ')).env_clear().env("HOME", "/nonexistent").output().unwrap();
+
+        let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(shown.contains(expected) && !shown.contains("canary"), "{line}: {shown}");
+    }
+}

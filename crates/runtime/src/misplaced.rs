@@ -1,6 +1,8 @@
 //! Recognizes the text of a file where a path is expected, as when a CI variable holds the text and
-//! not the file. An error about that "path" would print a key or a payload into a log.
+//! not the file. An error about that "path" would print a key or a payload into a log. Also hides a
+//! secret key that was given in place of any other value.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -16,6 +18,8 @@ const BASE64_BYTES_MIN: usize = 24;
 const KEY_PREFIX: &str = "pisk_";
 /// A secret key has more characters after its prefix, and a directory such as `tropisk_hage` fewer.
 const KEY_CHARACTERS_MIN: usize = 24;
+/// What a message shows instead of a secret key.
+const HIDDEN_KEY: &str = "<a secret key, not shown>";
 /// The longest name of a file on Linux and macOS.
 const NAME_BYTES_MAX: usize = 255;
 
@@ -68,6 +72,15 @@ pub fn parse_arguments<P: Parser>() -> P {
     parsed.unwrap_or_else(|error| error.exit())
 }
 
+/// `message` with a remark in place of each secret key, which it may quote as an invalid value.
+pub fn without_keys(message: &str) -> String {
+    let mut shown = message.to_owned();
+    while let Some(key) = first_key(&shown) {
+        shown.replace_range(key, HIDDEN_KEY);
+    }
+    shown
+}
+
 /// Whether `text` contains a secret key or a private key, plain or in base64.
 pub(crate) fn contains_key(text: &str) -> bool {
     has_key(text) || has_key(&base64_decoded(text))
@@ -82,10 +95,17 @@ fn is_document(text: &str) -> bool {
 }
 
 fn has_key(text: &str) -> bool {
-    let is_of_key = |it: &char| it.is_ascii_alphanumeric() || "-_".contains(*it);
-    let is_key =
-        |at| text[at + KEY_PREFIX.len()..].chars().take_while(is_of_key).count() >= KEY_CHARACTERS_MIN;
-    text.contains(PEM_KEY) || text.match_indices(KEY_PREFIX).any(|(at, _)| is_key(at))
+    text.contains(PEM_KEY) || first_key(text).is_some()
+}
+
+/// The place of the first secret key in `text`.
+fn first_key(text: &str) -> Option<Range<usize>> {
+    let is_of_key = |it: &u8| it.is_ascii_alphanumeric() || b"-_".contains(it);
+    text.match_indices(KEY_PREFIX).find_map(|(start, _)| {
+        let body = start + KEY_PREFIX.len();
+        let characters = text[body..].bytes().take_while(is_of_key).count();
+        (characters >= KEY_CHARACTERS_MIN).then_some(start..body + characters)
+    })
 }
 
 /// Empty unless `text` is a text in base64. A shell may have turned its line breaks into spaces.

@@ -323,3 +323,13 @@ fn an_export_to_kubernetes_leaves_out_a_secret_with_only_personal_logins() {
     let shared = export("", " db");
     assert!(shared.err.is_empty() && shared.out.contains(".dockerconfigjson"), "{shared:#?}");
 }
+
+#[test]
+fn no_error_shows_a_secret_key_that_was_given_as_a_name() {
+    let home = two_regions();
+    let key = format!("pisk_canary{}", "A".repeat(37));
+    for command in ["get secret", "get secrets -n", "get secrets -r", "get secrets --context"] {
+        let shown = home.run(&format!("{command} {key}")).err;
+        assert!(shown.contains("<a secret key, not shown>") && !shown.contains("canary"), "{shown}");
+    }
+}
