@@ -72,6 +72,8 @@ pub struct Settings {
     regions: Option<Regions>,
     /// The name of the chosen context, or empty.
     context: String,
+    /// Whether the configuration has any context.
+    has_contexts: bool,
     namespaces: Option<NamespaceList>,
     /// The namespace for plugins if none is set, from a credential file.
     pull_namespace: Option<Namespace>,
@@ -142,6 +144,7 @@ impl ConfigFile {
             user,
             is_from_key_file: self.is_key_file,
             context: context_name,
+            has_contexts: !config.contexts.is_empty(),
             pull_secrets: option_or_env(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
             login_secret: var("PI_LOGIN_SECRET").or(context.login_secret),
             timeout: options.request_timeout,
@@ -153,6 +156,8 @@ impl ConfigFile {
 impl Settings {
     /// Checks that server, credential and region are set. One error lists all that are missing.
     pub fn check(&self) -> Result<(), Unusable> {
+        self.check_context()?;
+
         let required = [
             ("server", HOW_TO_SET_SERVER, self.endpoints().err()),
             (
@@ -173,6 +178,17 @@ impl Settings {
             "not configured: {names}. If you have a credential file, run `pi config import FILE`. Otherwise \
              set each one:{lines}"
         )))
+    }
+
+    /// Fails if the credential is missing and none of the configuration's contexts is chosen.
+    pub fn check_context(&self) -> Result<(), Unusable> {
+        if self.identity == Identity::Missing && self.has_contexts && self.context.is_empty() {
+            return Err(Unusable::configured(
+                "current-context is not set. To choose a context, run `pi config use-context NAME`, or set \
+                 PI_CONTEXT. To list the contexts: `pi config get-contexts`",
+            ));
+        }
+        Ok(())
     }
 
     /// The gateways' addresses, at least one.

@@ -103,6 +103,9 @@ impl Arguments {
 
 /// The error for incomplete settings. That of `pi` would advise options that the plugins lack.
 fn missing_settings(settings: &Settings) -> String {
+    if let Err(unchosen) = settings.check_context() {
+        return unchosen.to_string();
+    }
     if settings.endpoints().is_ok() && settings.regions().is_err() {
         let save = ", or run `pi config set-context --current -r REGION`";
         let save = if settings.is_editable() { save } else { "" };

@@ -35,3 +35,15 @@ fn no_error_shows_a_misplaced_key_or_token() {
         assert!(shown.contains(expected) && !shown.contains("canary"), "{line}: {shown}");
     }
 }
+
+#[test]
+fn a_configuration_without_a_current_context_gets_the_command_that_chooses_one() {
+    let config = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&config, "current-context:\ncontexts: [{name: a, context: {region: eu}}]\n").unwrap();
+
+    let mut helper = Command::new(env!("CARGO_BIN_EXE_docker-credential-pi"));
+    let output = helper.arg("list").env_clear().env("PI_CONFIG", config.path()).output().unwrap();
+
+    let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(shown.contains("run `pi config use-context NAME`"), "{shown}");
+}
