@@ -1,23 +1,20 @@
 //! Test clusters that clean up after themselves.
 //!
 //! Dropping a [`TestCluster`] stops it, also on panic. If the test process dies, a watchdog shell
-//! stops it instead. The watchdog also stops the shared cluster, since statics are never dropped.
+//! stops it instead.
 //!
-//! On drop, all of a cluster's files are scanned for the passwords of [`crate::payload`]. The
-//! shared cluster is scanned whenever its last user releases it.
+//! On drop, all of a cluster's files are scanned for the passwords of [`crate::payload`].
 
-use std::io::ErrorKind;
 use std::ops::{Deref, DerefMut};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use pi_dev::{Cluster, ReservedPorts, Spec, bin_dir};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use crate::Exit;
 use crate::canary::PASSWORDS;
@@ -27,8 +24,7 @@ pub const US: &str = "us-central1";
 /// The second of the two regions.
 pub const EU: &str = "eu-west1";
 
-/// Limits concurrent clusters to two for each core. Each has three or six nodes that fsync. The
-/// shared cluster keeps one slot until the process ends.
+/// Limits concurrent clusters to two for each core. Each has three or six nodes that fsync.
 static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Arc::new(Semaphore::new((2 * cores).min(SLOTS_MAX)))
@@ -240,27 +236,24 @@ pub fn small_snapshots(spec: &mut Spec) {
     }
 }
 
-/// The shared cluster, borrowed by one test.
-pub struct Shared(&'static TestCluster);
+/// One test's hold on the shared cluster. The cluster stops when the last hold is dropped, because
+/// its idle servers would take a quarter of a core from all other tests.
+pub struct Shared(Arc<TestCluster>);
 
-/// The number of tests that are using the shared cluster.
-static BORROWED: AtomicUsize = AtomicUsize::new(0);
-
-/// The cluster for tests that inject no faults: two regions of three nodes, and two gateways. Each
-/// test must use its own tenant ([`crate::tenant`]).
+/// The cluster for concurrent tests that inject no faults: two regions of three nodes, and two
+/// gateways. Each test must use its own tenant ([`crate::tenant`]).
 ///
 /// # Errors
-/// The cluster did not start. Every caller gets the same error.
+/// The cluster did not start.
 pub async fn shared() -> Result<Shared> {
-    static CLUSTER: OnceCell<Result<TestCluster, String>> = OnceCell::const_new();
-    let cluster = CLUSTER
-        .get_or_init(|| async {
-            let shape = |spec: &mut Spec| spec.gateways = 2;
-            TestCluster::start("shared", shape).await.map_err(|error| format!("{error:#}"))
-        })
-        .await;
-    let cluster = cluster.as_ref().map_err(|error| anyhow::anyhow!("{error}"))?;
-    BORROWED.fetch_add(1, Ordering::Relaxed);
+    static RUNNING: Mutex<Weak<TestCluster>> = Mutex::const_new(Weak::new());
+
+    let mut running = RUNNING.lock().await;
+    let cluster = match running.upgrade() {
+        Some(cluster) => cluster,
+        None => Arc::new(TestCluster::start("shared", |spec| spec.gateways = 2).await?),
+    };
+    *running = Arc::downgrade(&cluster);
     Ok(Shared(cluster))
 }
 
@@ -268,22 +261,15 @@ impl Deref for Shared {
     type Target = TestCluster;
 
     fn deref(&self) -> &TestCluster {
-        self.0
+        &self.0
     }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let is_last = BORROWED.fetch_sub(1, Ordering::Relaxed) == 1;
-        if !std::thread::panicking() {
-            if is_last {
-                assert_no_password(&self.0.dir);
-            }
-        } else {
-            match std::fs::write(self.0.dir.join("keep"), "") {
-                Err(error) if error.kind() != ErrorKind::NotFound => eprintln!("{error}"),
-                _ => eprintln!("the cluster's directory is kept: {}", self.0.dir.display()),
-            }
+        // The last hold may belong to another test, which passes.
+        if std::thread::panicking() && self.keep().is_ok() {
+            eprintln!("the shared cluster's directory is kept: {}", self.dir().display());
         }
     }
 }

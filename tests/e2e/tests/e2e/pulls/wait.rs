@@ -81,7 +81,8 @@ async fn a_wait_continues_while_the_region_has_no_leader() {
 
 #[tokio::test]
 async fn a_wait_that_succeeds_in_only_some_regions_exits_with_3() {
-    let pi = Pi::of(&shared().await.unwrap(), &tenant("awaited")).await.unwrap();
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("awaited")).await.unwrap();
     pi.line(&format!("run app --image=127.0.0.1:1/app --node-selector=pool=none -r {US}"), Exit::Success)
         .await;
 
