@@ -70,6 +70,10 @@ pub struct ApiRequest {
 }
 
 impl ControlPlane {
+    /// The environment for kubectl and Helm. The tests start them thousands of times, and each run
+    /// would spend a quarter of its CPU time on collecting garbage.
+    pub const CLIENT_VARIABLES: [(&str, &str); 1] = [("GOGC", "1000")];
+
     /// The reason why a control plane cannot run on this machine, if any.
     #[must_use]
     pub fn skip_reason() -> Option<&'static str> {
@@ -219,7 +223,7 @@ impl ControlPlane {
     async fn run_client(&self, name: &str, args: &[&str]) -> Result<CommandOutput> {
         let mut command = Command::new(program(name));
         command.arg("--kubeconfig").arg(self.kubeconfig()).args(args);
-        command.env_clear().env("HOME", self.dir()).stdin(Stdio::null());
+        command.env_clear().envs(Self::CLIENT_VARIABLES).env("HOME", self.dir()).stdin(Stdio::null());
         output_of(command).await
     }
 

@@ -90,7 +90,7 @@ impl Operator {
         bash.args(["-e", "-o", "pipefail", "-c", &format!("{FUNCTIONS}{commands}")]).current_dir(&self.dir);
         bash.env_clear().env("PATH", path).env("HOME", self.home.path());
         bash.env("KUBECONFIG", self.kube.kubeconfig()).env("CHART", root().join("deploy/helm/pi-secrets"));
-        bash.env("NS", &self.namespace).env("WAIT", self.wait);
+        bash.env("NS", &self.namespace).env("WAIT", self.wait).envs(ControlPlane::CLIENT_VARIABLES);
         output_of(bash).await.unwrap()
     }
 
