@@ -72,8 +72,8 @@ pub struct Settings {
     regions: Option<Regions>,
     /// The name of the chosen context, or empty.
     context: String,
-    /// Whether the configuration has any context.
-    has_contexts: bool,
+    /// Whether the configuration has contexts, but neither a context nor a user is chosen.
+    lacks_choice: bool,
     namespaces: Option<NamespaceList>,
     /// The namespace for plugins if none is set, from a credential file.
     pull_namespace: Option<Namespace>,
@@ -143,8 +143,8 @@ impl ConfigFile {
             configured_regions: context.region.or_else(|| user.region.clone()),
             user,
             is_from_key_file: self.is_key_file,
+            lacks_choice: !config.contexts.is_empty() && context_name.is_empty() && user_name.is_empty(),
             context: context_name,
-            has_contexts: !config.contexts.is_empty(),
             pull_secrets: option_or_env(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
             login_secret: var("PI_LOGIN_SECRET").or(context.login_secret),
             timeout: options.request_timeout,
@@ -180,9 +180,9 @@ impl Settings {
         )))
     }
 
-    /// Fails if the credential is missing and none of the configuration's contexts is chosen.
+    /// Fails if the credential is missing because no context is chosen.
     pub fn check_context(&self) -> Result<(), Unusable> {
-        if self.identity == Identity::Missing && self.has_contexts && self.context.is_empty() {
+        if self.identity == Identity::Missing && self.lacks_choice {
             return Err(Unusable::configured(
                 "current-context is not set. To choose a context, run `pi config use-context NAME`, or set \
                  PI_CONTEXT. To list the contexts: `pi config get-contexts`",

@@ -183,14 +183,15 @@ fn an_import_names_its_cluster_entry_and_set_cluster_warns_if_another_one_is_in_
 fn a_configuration_without_a_current_context_gets_the_command_that_chooses_one() {
     let home = Home::new();
     let config = "current-context:\nclusters: [{name: c, cluster: {server: '127.0.0.1:1'}}]\n\
-                  users: [{name: u, user: {token: 'insecure:acme'}}]\n\
+                  users: [{name: u, user: {token: 'insecure:acme'}}, {name: empty, user: {}}]\n\
                   contexts: [{name: a, context: {user: u, region: eu}}]\n";
     home.file(".pi/config", config, 0o600);
     let list = "secret list --insecure-plaintext";
     home.run(list).fails(Exit::Error, "run `pi config use-context NAME`");
 
-    // A credential from elsewhere needs no context.
+    // A chosen user needs no context.
     home.run(&format!("{list} --user u -r eu")).fails(Exit::Error, "cannot connect to 127.0.0.1:1");
+    home.run(&format!("{list} --user empty -r eu")).fails(Exit::Error, "no credential is configured");
 
     home.run("config use-context a").succeeded();
     home.run(list).fails(Exit::Error, "cannot connect to 127.0.0.1:1");
