@@ -20,6 +20,7 @@ pub mod command;
 mod containerd;
 mod control_plane;
 pub mod files;
+mod fixture;
 pub mod generated;
 pub mod gitea;
 pub mod helm;
