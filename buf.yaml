@@ -1,4 +1,4 @@
-# For `buf lint`, and for `buf breaking` in `cargo xtask compat` (https://buf.build). The build uses protox.
+# For `buf lint`, and for `buf breaking` in `cargo xtask test --all` (https://buf.build). The build uses protox.
 version: v2
 modules:
   - path: proto

@@ -21,6 +21,8 @@ jobs:
         include:
           - name: Advisories
             command: cargo xtask advisories
+          - name: What CI leaves out
+            command: cargo xtask prerelease
           - name: Chart
             command: cargo xtask chart
           - name: Every remote call fails

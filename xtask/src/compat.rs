@@ -14,6 +14,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 
 pub use self::release::Release;
+use self::release::git;
 use crate::setup::tools;
 use crate::stages;
 use crate::step::{self, Profile};
@@ -33,7 +34,7 @@ pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
     step::build(&["--bins", Profile::Quick.option()])?;
 
     let programs = match args {
-        [] => check_previous_release(Profile::Quick, summary)?.context(SHALLOW_CLONE)?,
+        [] => check_previous_release(Profile::Quick, summary)?,
         [dir] if Path::new(dir).is_dir() => fs::canonicalize(dir)?,
         [commit] => Release::find(commit, Profile::Quick)?
             .with_context(|| format!("{commit} is neither a directory nor a commit of this clone"))?
@@ -51,26 +52,38 @@ pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
     Ok(programs)
 }
 
-/// Compares the `.proto` files and the Rust API with those of the previous release, and returns the
-/// directory of its programs. Returns `None` in a clone without its commit.
+/// Compares the `.proto` files with those of the previous release. That needs no build.
 ///
 /// # Errors
-/// The release cannot be built, or an interface has changed incompatibly.
-pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result<Option<PathBuf>> {
+/// They have changed incompatibly.
+pub fn check_protos(summary: &mut Summary) -> Result<()> {
+    const CHECK: &str = ".proto files of the previous release";
     let commit = previous_commit()?;
-    let Some(release) = Release::find(&commit, profile)? else {
-        let why = format!("this clone lacks the commit {commit}. Run `git fetch --unshallow`");
-        summary.skip_check("programs, .proto files and Rust API of the previous release", &why);
-        return Ok(None);
+    if release::resolve(&commit).is_none() {
+        summary.skip_check(CHECK, SHALLOW_CLONE);
+        return Ok(());
+    }
+    let Some(buf) = tools::buf()? else {
+        summary.skip_check(CHECK, "it needs buf or micromamba on PATH");
+        return Ok(());
     };
 
-    if let Some(buf) = tools::buf()? {
-        let mut breaking = Command::new(buf);
-        breaking.args(["breaking", "--against"]).arg(release.source()).current_dir(step::root());
-        step::run(&format!(".proto files against {commit} (buf breaking)"), &mut breaking)?;
-    } else {
-        summary.skip_check(".proto files of the previous release", "it needs buf or micromamba on PATH");
-    }
+    let archive = step::target_dir()?.join("released-protos.tar");
+    step::output(git().args(["archive", &commit, "buf.yaml", "proto", "--output"]).arg(&archive))?;
+
+    let mut breaking = Command::new(buf);
+    breaking.args(["breaking", "--against"]).arg(archive).current_dir(step::root());
+    step::run(&format!(".proto files against {commit} (buf breaking)"), &mut breaking)
+}
+
+/// Compares the `.proto` files and the Rust API with those of the previous release, and returns the
+/// directory of its programs.
+///
+/// # Errors
+/// The release cannot be found or built, or an interface has changed incompatibly.
+pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result<PathBuf> {
+    check_protos(summary)?;
+    let release = previous_release(profile)?;
 
     let current = step::target_dir()?.join("api");
     step::remove_dir(&current)?;
@@ -80,7 +93,7 @@ pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result
 
     let tool = tools::semver_checks()?;
     stages::timed("compare the Rust API", || api::compare(&tool, &release.api(), &current))?;
-    Ok(Some(release.programs()))
+    Ok(release.programs())
 }
 
 /// The previous release, which is built unless the cache has it. This checkout's programs must be

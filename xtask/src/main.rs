@@ -34,12 +34,13 @@ Tasks:
   dev [-- ARGS…]      build, start a two-region cluster on this machine and show it at work
                       (ARGS go to `pi-dev up`, such as --dir DIR)
   test                the quick tests; reuses the build of dev, needs no root
-  test --all          every check and test, as in CI, with optimised servers
+  test --all          every check and test of CI, with optimised servers
   test [--all] [--nocapture] [--seed N] FILTER…
                       only the tests with FILTER in their name; N replaces their recorded seeds
   search --minutes N  properties, model, simulation and chaos with new seeds
   search --busy [--all] [FILTER…]
-                      beside busy loops: the quick tests three times, or all tests once
+                      beside busy loops: the quick tests three times, or those of CI once
+  prerelease          what CI leaves out: compat, the guides' second pass and the benchmark's cases
   compat              programs, .proto files and Rust API against the previous release
   compat COMMIT|DIR   old and new programs together, and a rolling upgrade from that release
   verify              check format, repository rules, workflows, scripts, dependencies and lints
@@ -107,6 +108,7 @@ fn run(task: &str, rest: &[String]) -> Result<()> {
         "dev" => setup::run(Demo).and_then(|()| dev::run(rest)),
         "test" => test::run(rest),
         "search" => test::search::run(rest),
+        "prerelease" => test::prerelease::run(),
         "compat" => setup::run(Demo).and_then(|()| test::run_against_release(rest)),
         "verify" => setup::run(Build).and_then(|()| verify::run()),
         "advisories" => verify::advisories(),

@@ -2,13 +2,16 @@
 //! and what failed.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use pi_test_report::{NOTE, SKIPPED};
+
+/// A module whose tests take less time together gets no line of its own.
+const MODULE_LISTED_FROM: Duration = Duration::from_secs(5);
 
 /// The result of one test program.
 pub struct Outcome {
@@ -119,11 +122,6 @@ impl Summary {
         self.outcomes.push(outcome);
     }
 
-    /// Adds the checks that `other` has skipped.
-    pub fn add_checks(&mut self, other: Self) {
-        self.skipped_checks.extend(other.skipped_checks);
-    }
-
     /// Lists a check that could not run. Like a skipped test, it fails a run in CI.
     pub fn skip_check(&mut self, check: &str, reason: &str) {
         self.skipped_checks.push(format!("{check}: {reason}"));
@@ -150,6 +148,28 @@ impl Summary {
         tests.sort_by_key(|(_, took)| Reverse(*took));
         tests.truncate(count);
         tests
+    }
+
+    /// The total duration of each module's tests, longest first. The last row has all short modules.
+    pub fn modules(&self) -> Vec<(String, Duration)> {
+        let mut totals = BTreeMap::<String, Duration>::new();
+        for Outcome { program, durations, .. } in &self.outcomes {
+            for (test, took) in durations {
+                let mut modules = Vec::from_iter(test.split("::"));
+                modules.pop();
+                // Two levels, as in `kubernetes::deploy`, include the modules below them.
+                modules.truncate(2);
+
+                let name = format!("{program} {}", modules.join("::"));
+                *totals.entry(name.trim_end().to_owned()).or_default() += *took;
+            }
+        }
+
+        let (mut rows, short): (Vec<_>, Vec<_>) =
+            totals.into_iter().partition(|(_, took)| *took >= MODULE_LISTED_FROM);
+        rows.sort_by_key(|(_, took)| Reverse(*took));
+        rows.push(("all other modules".to_owned(), short.iter().map(|(_, took)| took).sum()));
+        rows
     }
 
     /// Prints the summary.
@@ -269,6 +289,24 @@ mod tests {
 
         assert!(summary.to_string().contains("ran 0 of 1 selected tests"), "{summary}");
         assert!(summary.conclude(SkipPolicy::List).is_err());
+    }
+
+    #[test]
+    fn durations_add_up_by_module_and_short_modules_share_a_row() {
+        let seconds = |(name, seconds): (&str, u64)| (name.to_owned(), Duration::from_secs(seconds));
+        let tests = [
+            ("cli::inputs::bom", 1),
+            ("cli::options::all", 2),
+            ("kubernetes::deploy::keys::rotates", 4),
+            ("kubernetes::deploy::waits::ends", 3),
+            ("outside_a_module", 9),
+        ];
+        let output = Output { status: ExitStatus::default(), stdout: Vec::new(), stderr: Vec::new() };
+        let mut summary = summary_of(&output);
+        summary.outcomes[0].durations = tests.map(seconds).to_vec();
+
+        let expected = [("xtask unit", 9), ("xtask unit kubernetes::deploy", 7), ("all other modules", 3)];
+        assert_eq!(summary.modules(), expected.map(seconds));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `cargo xtask test`: builds the tests and runs the quick ones, those that match a filter, or all.
 
 mod busy;
+pub mod prerelease;
 mod program;
 mod quick;
 mod runner;
@@ -28,7 +29,7 @@ const SLOWEST: usize = 10;
 /// The command line of the task.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Options {
-    /// `--all`: use optimised servers, and run every check and test.
+    /// `--all`: use optimised servers, and run every check and test of CI.
     all: bool,
     /// Run only the tests whose names contain one of these texts, and no other check.
     filters: Vec<String>,
@@ -92,6 +93,7 @@ pub fn run(args: &[String]) -> Result<()> {
     };
 
     eprintln!("\nThe stages:\n{}", stages::report());
+    eprintln!("The tests' durations, added up by module:\n{}", stages::table(&summary.modules()));
     eprintln!("The slowest tests:\n{}", stages::table(&summary.slowest(SLOWEST)));
     eprintln!("The run took {}.", step::minutes_and_seconds(begun.elapsed()));
     if options.is_quick() {

@@ -66,7 +66,13 @@ pub fn static_clients_or_skip() -> Option<PathBuf> {
 /// The directory in [`RELEASED_BIN_DIR`]. Without the variable, this reports a [`skip`].
 #[must_use]
 pub fn release_or_skip() -> Option<PathBuf> {
-    dir_or_skip(RELEASED_BIN_DIR, "it needs the previous release, which `cargo xtask test --all` builds")
+    dir_or_skip(RELEASED_BIN_DIR, "it needs the previous release, which `cargo xtask compat` builds")
+}
+
+/// The directory in [`RELEASED_BIN_DIR`], for a test that is complete without a release too.
+#[must_use]
+pub fn release() -> Option<PathBuf> {
+    std::env::var_os(RELEASED_BIN_DIR).map(PathBuf::from)
 }
 
 fn dir_or_skip(variable: &str, reason: &str) -> Option<PathBuf> {

@@ -36,9 +36,7 @@ impl Release {
     ///
     /// The build takes RocksDB from this checkout, whose programs must be built with `profile`.
     pub fn find(name: &str, profile: Profile) -> Result<Option<Self>> {
-        let parsed = step::output(git().args(["rev-parse", "--verify", &format!("{name}^{{commit}}")]));
-        let Ok(commit) = parsed else { return Ok(None) };
-        let commit = String::from_utf8(commit)?.trim().to_owned();
+        let Some(commit) = resolve(name) else { return Ok(None) };
 
         // Each toolchain has its own format for the description of an API.
         let rustdoc = String::from_utf8(step::output(Command::new("rustdoc").arg("--version"))?)?;
@@ -134,7 +132,12 @@ fn unpack(commit: &str, source: &Path) -> Result<()> {
     Ok(())
 }
 
-fn git() -> Command {
+/// The full id of the commit `name`, or `None` if this clone lacks it.
+pub(super) fn resolve(name: &str) -> Option<String> {
+    step::text(git().args(["rev-parse", "--verify", &format!("{name}^{{commit}}")])).ok()
+}
+
+pub(super) fn git() -> Command {
     let mut git = Command::new("git");
     git.current_dir(step::root());
     git

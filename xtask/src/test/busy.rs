@@ -8,10 +8,10 @@ use std::time::Instant;
 use anyhow::Result;
 
 use super::program::Program;
-use super::{Options, quick, runner, select, use_release};
+use super::{Options, quick, runner, select, whole};
 use crate::jobs::cores;
+use crate::step;
 use crate::summary::{SkipPolicy, Summary};
-use crate::{compat, step};
 
 /// Each thread of a test then gets at most a quarter of a core.
 const LOOPS_PER_CORE: usize = 4;
@@ -30,14 +30,9 @@ pub fn run(args: &[String]) -> Result<()> {
     let runs = if options.all { 1 } else { QUICK_RUNS };
 
     for run in 1..=runs {
-        let mut jobs = select(&programs, &options)?;
+        let is_whole = options.all && options.filters.is_empty();
+        let jobs = if is_whole { whole::jobs(&programs, &options) } else { select(&programs, &options)? };
         let mut summary = Summary::default();
-        if options.all
-            && options.filters.is_empty()
-            && let Some(released) = compat::check_previous_release(profile, &mut summary)?
-        {
-            use_release(&mut jobs, &released);
-        }
 
         let begun = Instant::now();
         beside_busy_loops(loops, || runner::run(jobs, &mut summary))?;

@@ -1,74 +1,42 @@
 //! The order of `cargo xtask test --all`.
 //!
-//! Every check that compiles runs beside the tests, in the CPU time that they leave. The tests
-//! that start the previous release come last, because it is built beside the others.
+//! Every check that compiles runs beside the tests, in the CPU time that they leave.
 
 use anyhow::Result;
 
-use super::program::{Program, Selection};
+use super::program::Program;
 use super::runner::{self, Job};
-use super::{Options, job, quick, use_release};
+use super::{Options, job, prerelease};
 use crate::step::{self, Profile};
 use crate::summary::Summary;
 use crate::{compat, stages, verify};
 
 const PROFILE: Profile = Profile::Optimised;
 
-/// Parts of the names of the tests that start programs of the previous release. A test that is
-/// missing here reports a skip.
-const WITH_RELEASE: [&str; 3] =
-    ["compat::", "several_regions::clients::", "sync::regions::a_sync_with_only_the_first_region"];
-
-/// Runs every check and test.
+/// Runs every check and test of CI.
 ///
 /// # Errors
 /// A build or a check failed. `summary` has the failed tests.
 pub(super) fn run(options: &Options, summary: &mut Summary) -> Result<()> {
     verify::sources(summary)?;
-    let programs = Program::build_all(PROFILE)?;
-    let (first, mut last) = divide(&programs, options);
+    compat::check_protos(summary)?;
+    let jobs = jobs(&Program::build_all(PROFILE)?, options);
 
-    let mut checks = Summary::default();
-    let (ran, released) = stages::beside(
-        || stages::timed("tests", || runner::run(first, summary)),
+    let (ran, checked) = stages::beside(
+        || stages::timed("tests", || runner::run(jobs, summary)),
         || {
             lints()?;
-            quick::check(PROFILE)?;
-            compat::check_previous_release(PROFILE, &mut checks)
+            verify::documentation(PROFILE)?;
+            doctests()
         },
     );
-    summary.add_checks(checks);
-    ran?;
-
-    if let Some(released) = released? {
-        use_release(&mut last, &released);
-    }
-    let (ran, documented) = stages::beside(
-        || {
-            stages::timed("tests with the previous release, and the simulation", || {
-                runner::run(last, summary)
-            })
-        },
-        || verify::documentation(PROFILE).and_then(|()| doctests()),
-    );
-    ran.and(documented)
+    ran.and(checked)
 }
 
-/// The jobs that run first, and those that run last. Each test is in exactly one.
-fn divide(programs: &[Program], options: &Options) -> (Vec<Job>, Vec<Job>) {
-    let with_release = Selection::of(&WITH_RELEASE);
-    let without_release = Selection { skips: with_release.filters.clone(), ..Selection::default() };
-
-    let (mut first, mut last) = (Vec::new(), Vec::new());
-    for program in programs {
-        if program.name() == runner::ALONE {
-            last.extend(job(program, &Selection::default(), options));
-        } else {
-            first.extend(job(program, &without_release, options));
-            last.extend(job(program, &with_release, options));
-        }
-    }
-    (first, last)
+/// One job for each program that has tests of CI.
+pub(super) fn jobs(programs: &[Program], options: &Options) -> Vec<Job> {
+    let selection = prerelease::tests_of_ci();
+    programs.iter().filter_map(|program| job(program, &selection, options)).collect()
 }
 
 fn lints() -> Result<()> {
@@ -85,15 +53,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_test_runs_once_and_those_with_the_release_run_last() {
+    fn ci_opens_the_released_data_but_does_not_start_the_previous_release() {
         let programs = [
-            Program::example("tests/e2e", "e2e", &["compat::upgrade", "limits::quota"]),
+            Program::example("tests/e2e", "e2e", &["upgrades::compat::upgrade", "upgrades::released::opens"]),
             Program::example("tests/sim", "sim", &["worlds"]),
         ];
-        let tests = |jobs: Vec<Job>| Vec::from_iter(jobs.into_iter().flat_map(|job| job.selected));
 
-        let (first, last) = divide(&programs, &Options::default());
-        assert_eq!(tests(first), ["limits::quota"]);
-        assert_eq!(tests(last), ["compat::upgrade", "worlds"]);
+        let tests = jobs(&programs, &Options::default()).into_iter().flat_map(|job| job.selected);
+        assert_eq!(Vec::from_iter(tests), ["upgrades::released::opens", "worlds"]);
     }
 }
