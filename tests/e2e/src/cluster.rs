@@ -9,22 +9,23 @@ use std::ops::{Deref, DerefMut};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use pi_dev::{Cluster, ReservedPorts, Spec, bin_dir};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Exit;
 use crate::canary::PASSWORDS;
+use crate::fixture::SharedFixture;
 
 /// The first of the two regions.
 pub const US: &str = "us-central1";
 /// The second of the two regions.
 pub const EU: &str = "eu-west1";
 
-/// Limits concurrent clusters to two for each core. Each has three or six nodes that fsync.
+/// Limits concurrent clusters to two for each core. Each has up to six nodes that fsync.
 static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Arc::new(Semaphore::new((2 * cores).min(SLOTS_MAX)))
@@ -237,24 +238,19 @@ pub fn small_snapshots(spec: &mut Spec) {
 }
 
 /// One test's hold on the shared cluster. The cluster stops when the last hold is dropped, because
-/// its idle servers would take a quarter of a core from all other tests.
+/// its idle servers would take CPU time from all other tests.
 pub struct Shared(Arc<TestCluster>);
 
-/// The cluster for concurrent tests that inject no faults: two regions of three nodes, and two
-/// gateways. Each test must use its own tenant ([`crate::tenant`]).
+/// The cluster for concurrent tests that inject no faults and need no followers: two regions of one
+/// node, and two gateways. Each test must use its own tenant ([`crate::tenant`]).
 ///
 /// # Errors
-/// The cluster did not start.
+/// The cluster did not start, for this test or for an earlier one.
 pub async fn shared() -> Result<Shared> {
-    static RUNNING: Mutex<Weak<TestCluster>> = Mutex::const_new(Weak::new());
+    static CLUSTER: SharedFixture<TestCluster> = SharedFixture::new();
 
-    let mut running = RUNNING.lock().await;
-    let cluster = match running.upgrade() {
-        Some(cluster) => cluster,
-        None => Arc::new(TestCluster::start("shared", |spec| spec.gateways = 2).await?),
-    };
-    *running = Arc::downgrade(&cluster);
-    Ok(Shared(cluster))
+    let start = TestCluster::start("shared", |spec| (spec.nodes, spec.gateways) = (1, 2));
+    CLUSTER.get(start).await.map(Shared)
 }
 
 impl Deref for Shared {

@@ -4,7 +4,7 @@ use pi_client::{CallOptions, Client, pods};
 use pi_dev::Spec;
 use serde_json::json;
 
-use crate::{Pi, Registry, TestCluster, US, canary, eventually, one_region, request, tenant};
+use crate::{Pi, Registry, TestCluster, US, canary, eventually, one_node, request, tenant};
 
 /// The registry's only user.
 pub const USER: &str = "bob";
@@ -24,7 +24,7 @@ spec:
     - name: myregistrykey
 ";
 
-/// A registry, a region with a kubelet that trusts it, and a tenant.
+/// A registry, a region of one node with a kubelet that trusts the registry, and a tenant.
 pub struct Fixture {
     /// The registry.
     pub registry: Registry,
@@ -52,7 +52,7 @@ impl Fixture {
         let registry = Registry::start(&[(USER, &password)]).await.unwrap();
         let ca = registry.ca().display().to_string();
         let with_kubelet = |spec: &mut Spec| {
-            one_region(spec);
+            one_node(spec);
             spec.kubelets = 1;
             spec.kubelet_settings.push(("pull.registry_ca".to_owned(), ca));
             shape(spec);

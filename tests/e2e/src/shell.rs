@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use pi_dev::Cluster;
 use pi_test_support::preload;
 use tempfile::TempDir;
 
@@ -14,7 +15,11 @@ use crate::{CommandOutput, shared, tenant};
 
 /// Gives `work` the shell of a new tenant of the shared cluster.
 pub async fn with_cluster(work: impl FnOnce(&Shell) + Send + 'static) {
-    let cluster = shared().await.unwrap();
+    on_cluster(&shared().await.unwrap(), work).await;
+}
+
+/// Gives `work` the shell of a new tenant of `cluster`.
+pub async fn on_cluster(cluster: &Cluster, work: impl FnOnce(&Shell) + Send + 'static) {
     let cluster_dir = cluster.spec().dir.clone();
     let mut shell = Shell::unconfigured();
     cluster.tenant_keys(&shell.tenant).await.unwrap();

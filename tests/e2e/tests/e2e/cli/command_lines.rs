@@ -5,7 +5,7 @@
 //! incompatible change in `CHANGELOG.md`.
 //!
 //! `> LINE` runs a line in `sh`. Its directory is the script's own `$HOME`, with a copy of `files/`
-//! and a configuration for the admin of `$TENANT` on the shared cluster. Two tags can precede `>`:
+//! and a configuration for the admin of `$TENANT` on a running cluster. Two tags can precede `>`:
 //!
 //! - `[retry]` repeats the line until it succeeds. Warnings of slow nodes, disks or links are
 //!   left out.
@@ -18,8 +18,8 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use pi_e2e::files::root;
-use pi_e2e::shell::{Shell, with_cluster};
-use pi_e2e::{CommandOutput, Exit, PATIENCE};
+use pi_e2e::shell::{Shell, on_cluster, with_cluster};
+use pi_e2e::{CommandOutput, Exit, PATIENCE, TestCluster};
 
 #[test]
 fn help_pages_match_their_snapshots() {
@@ -60,7 +60,9 @@ async fn credential_and_config_commands_match_their_snapshots() {
 
 #[tokio::test]
 async fn cluster_commands_match_their_snapshots() {
-    check_with_cluster("cluster").await;
+    // The status of a region with fewer than three nodes has a warning.
+    let cluster = TestCluster::start("command-lines", |_| {}).await.unwrap();
+    on_cluster(&cluster, |shell| check(shell, "cluster")).await;
 }
 
 #[tokio::test]

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant, SystemTime};
 use pi_client::{CallOptions, pods, reason, secrets};
 use pi_dev::{Role, Spec};
 use pi_e2e::kubelet::{EXAMPLE_POD, Fixture, USER, events};
-use pi_e2e::process::audit_trail;
-use pi_e2e::tokens::token_client;
-use pi_e2e::{Pi, Registry, US, assert_has, eventually, one_node, pi_region, request, tenant};
+use pi_e2e::tokens::{token_client, trail};
+use pi_e2e::{Pi, Registry, US, assert_has, eventually, pi_region, request, tenant};
 use pi_test_support::http::{Answer, Server};
 use pi_test_support::privileges::may_not_inspect;
 use pi_test_support::proxy::closed_address;
@@ -144,7 +143,7 @@ async fn only_the_kubelets_log_names_a_storage_host_that_cannot_be_reached() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_waiting_pod_survives_gateway_and_region_outages() {
-    let mut fixture = Fixture::start("away").await;
+    let mut fixture = Fixture::start_with("away", |spec| spec.nodes = 3).await;
     let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
     fixture.create_pod("first", "team/app", &["a"]).await;
     fixture.create_pod("second", "team/app", &["b"]).await;
@@ -173,7 +172,7 @@ async fn a_waiting_pod_survives_gateway_and_region_outages() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn after_a_restore_a_kubelet_uses_the_stored_password_although_its_generation_repeats() {
-    let mut fixture = Fixture::start_with("restored", one_node).await;
+    let mut fixture = Fixture::start("restored").await;
     let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
     let store = async |fixture: &Fixture, password: &str| {
         let request = request::update("regcred", fixture.payload(password));
@@ -271,12 +270,8 @@ async fn a_kubelet_reads_only_its_pods_secrets_and_denials_are_audited() {
     // The kubelet may access the secret that its pod names, which does not exist.
     let error = kubelet.access(access("other"), CallOptions::default()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::SECRET_NOT_FOUND), "{error}");
-    let trail = |node| audit_trail(&fixture.cluster.process(Role::Region, US, node).dir);
     let is_denial = |line: &&str| line.contains("access_secret") && line.contains("PERMISSION_DENIED");
-    let denied = || async {
-        let lines: usize = (1..=3).map(|node| trail(node).lines().filter(is_denial).count()).sum();
-        (lines >= 2).then_some(())
-    };
+    let denied = || async { (trail(&fixture.cluster).lines().filter(is_denial).count() >= 2).then_some(()) };
     eventually("both refusals are on record", denied).await.unwrap();
 }
 

@@ -200,7 +200,7 @@ async fn mistype_a_password(fixture: &Fixture) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pulls_continue_while_tokens_are_renewed_and_recover_from_a_wrong_password() {
-    let fixture = Fixture::start_with("rotation", |_| {}).await;
+    let fixture = Fixture::start("rotation").await;
     for repository in ["cloud", "regcred"] {
         fixture.registry.push(repository, "v1", 1_000).await.unwrap();
     }

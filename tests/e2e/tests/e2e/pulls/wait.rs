@@ -57,7 +57,7 @@ async fn a_wait_succeeds_only_after_a_pull_and_otherwise_gives_the_cause() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_continues_while_the_region_has_no_leader() {
-    let mut fixture = Fixture::start("leaderless").await;
+    let mut fixture = Fixture::start_with("leaderless", |spec| spec.nodes = 3).await;
     fixture.registry.push("team/app", "v1", 1_000).await.unwrap();
     fixture.pi.line(&run(&fixture, "app"), Exit::Success).await;
 

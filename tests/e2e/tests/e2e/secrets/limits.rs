@@ -6,7 +6,7 @@ use anyhow::Result;
 use pi_client::{Client, Error, admin, reason, secrets};
 use pi_dev::Cluster;
 use pi_e2e::request::{patient, store};
-use pi_e2e::{US, await_equal_replicas, payload, request, shared, tenant};
+use pi_e2e::{TestCluster, US, await_equal_replicas, one_region, payload, request, shared, tenant};
 use tokio::task::JoinSet;
 use tonic::Code;
 
@@ -46,7 +46,11 @@ async fn count(client: &Client) -> Result<usize> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exactly_8_of_64_concurrent_creates_succeed_through_one_or_two_gateways() {
-    let cluster = shared().await.unwrap();
+    let cluster = TestCluster::start("concurrent-creates", |spec| {
+        one_region(spec);
+        spec.gateways = 2;
+    });
+    let cluster = cluster.await.unwrap();
     let expected = BTreeMap::from([("created".to_owned(), 8), (reason::QUOTA_EXCEEDED.to_owned(), 56)]);
     for gateways in [1, 2] {
         let tenant = tenant("quota");

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use pi_dev::Role;
 use pi_e2e::command::with_input;
 use pi_e2e::monitoring::scrape;
-use pi_e2e::{Exit, Pi, Registry, US, canary, eventually, shared, tenant};
+use pi_e2e::{Exit, Pi, Registry, TestCluster, US, canary, eventually, one_region, shared, tenant};
 use pi_test_support::http::{Answer, Request, Server};
 use serde_json::{Value, json};
 
@@ -318,7 +318,7 @@ fn token(seconds: i64) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_metrics_show_expiring_credentials() {
-    let cluster = shared().await.unwrap();
+    let cluster = TestCluster::start("expiring", one_region).await.unwrap();
     let pi = Pi::of(&cluster, &tenant("ends")).await.unwrap();
     let registries = ["127.0.0.1:5001", "127.0.0.1:5002/team"];
     store(&pi, "ends", &[(registries[0], &token(4 * 3_600 + 90)), (registries[1], "for-ever")]).await;
