@@ -24,3 +24,7 @@ breaking:
   except:
     - ENUM_VALUE_NO_DELETE
     - FIELD_NO_DELETE
+  # Rolling upgrade from 0.16.0: it has the RPC GetReaders and its request, but never calls it.
+  ignore_only:
+    RPC_NO_DELETE: [proto/pi/raft/v1/raft.proto]
+    MESSAGE_NO_DELETE: [proto/pi/raft/v1/raft.proto]

@@ -36,7 +36,6 @@ mod preview;
 mod program;
 mod restore;
 mod rollout;
-mod sentences;
 mod status;
 mod wait;
 mod workload;

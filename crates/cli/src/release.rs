@@ -11,8 +11,8 @@ pub(crate) struct Series {
 
 impl Series {
     /// The oldest release that this one works beside.
-    /// Rolling upgrade from 0.15.0: raise this with each release.
-    pub(crate) const PREVIOUS: Self = Self { major: 0, minor: 15 };
+    /// Rolling upgrade from 0.16.0: raise this with each release.
+    pub(crate) const PREVIOUS: Self = Self { major: 0, minor: 16 };
 
     /// `None` if `version` does not start with two numbers.
     pub(crate) fn of(version: &str) -> Option<Self> {

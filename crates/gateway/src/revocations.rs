@@ -110,11 +110,6 @@ impl Carrier<'_> {
         self.done.clear();
 
         let own = self.region.route().available_leader().cloned().zip(version(self.region));
-        let release = |region: &Region| since.into_iter().for_each(|since| region.hold.release(since));
-        // Rolling upgrade from 0.15.0: its leaders report no version, and take no revocations.
-        if own.is_none() && leader_id(self.region).is_some() {
-            release(self.region);
-        }
 
         // Read first, because a revocation may have been made or withdrawn since the last poll.
         let mut is_complete = self.read_all(&all, since).await;
@@ -122,7 +117,7 @@ impl Carrier<'_> {
         let started = Instant::now();
         if let Some((leader, version)) = own {
             match self.deliver(&leader, version).await {
-                Some(()) => release(self.region),
+                Some(()) => since.into_iter().for_each(|since| self.region.hold.release(since)),
                 None => is_complete = false,
             }
         }
@@ -211,10 +206,6 @@ impl List {
             return Some(());
         }
         let leader = route.available_leader()?;
-        // Rolling upgrade from 0.15.0: its leaders report no version, and have no revocations.
-        if route.credentials_version.is_none() {
-            return Some(());
-        }
 
         let known_digests = self.0.keys().copied().collect();
         let request = ListRevocationsRequest { region: region.name().to_owned(), known_digests };

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use futures::stream::BoxStream;
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
-use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::types::NodeId;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -104,26 +103,20 @@ impl pb::raft_server::Raft for Routes {
         self.answer(self.operations.change_drain(&self.node, from, |handler| handler.undrain()))
     }
 
-    /// Answers as a node of 0.15.0 does just after its start.
-    async fn get_readers(&self, request: Request<pb::GetReadersRequest>) -> RpcResult<ListReadersResponse> {
-        self.sender(&request, &request.get_ref().peer)?;
-        let complete_since_ms = self.operations.handler.clock_ms();
-        Ok(Response::new(ListReadersResponse { complete_since_ms, ..ListReadersResponse::default() }))
-    }
-
+    /// Rolling upgrade from 0.16.0: its leaders call this to search for one secret.
     async fn search_audit(
         &self,
         request: Request<pb::SearchAuditRequest>,
     ) -> RpcResult<pb::SearchAuditResponse> {
-        let from = self.sender(&request, &request.get_ref().peer)?;
-        self.answer(self.operations.search_audit(&self.node, from, request.get_ref()).await)
+        self.search_tenant_audit(request).await
     }
 
     async fn search_tenant_audit(
         &self,
         request: Request<pb::SearchAuditRequest>,
     ) -> RpcResult<pb::SearchAuditResponse> {
-        self.search_audit(request).await
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.operations.search_audit(&self.node, from, request.get_ref()).await)
     }
 
     async fn report_audit_head(

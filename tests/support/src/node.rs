@@ -83,8 +83,8 @@ struct State {
     members: raft::GetMembersResponse,
     poll_delay: Duration,
     polled_from: Vec<SocketAddr>,
-    /// `None` for a node without the service `Revocations`.
-    carried: Option<Carried>,
+    carried: Carried,
+    refuses_held: bool,
 }
 
 /// The node. Cheap to clone; it lives as long as the test's runtime.
@@ -217,7 +217,7 @@ impl Fake {
         };
         let mut state = self.state.lock();
         state.seen.push(seen.clone());
-        if state.carried.is_some() && seen.metadata.contains_key(pi_proto::metadata::HELD) {
+        if state.refuses_held && seen.metadata.contains_key(pi_proto::metadata::HELD) {
             return (seen, Some(Act::NotLeader(Some(state.members.leader_id).filter(|id| *id != 0))));
         }
         (seen, state.acts.pop_front())
@@ -288,7 +288,7 @@ impl Routing for Fake {
             tokio::time::sleep(delay).await;
         }
         let state = self.state.lock();
-        let credentials_version = state.carried.as_ref().map(|it| it.version);
+        let credentials_version = Some(state.carried.version);
         Ok(Response::new(raft::GetMembersResponse { credentials_version, ..state.members.clone() }))
     }
 }

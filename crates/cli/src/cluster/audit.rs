@@ -20,7 +20,7 @@ use pi_cluster_file::trails::Secret;
 use pi_cluster_file::{Host, Region};
 
 use self::read::Outcome;
-use self::survey::{Place, Survey};
+use self::survey::Survey;
 use super::file::ClusterFile;
 use super::pi_region;
 use crate::args;
@@ -89,7 +89,7 @@ impl AuditArgs {
                 command
             };
 
-            if survey.add(Place::new("copy"), pi_region::description(&listed)?, command).await == 0 {
+            if survey.add("copy", pi_region::description(&listed)?, command).await == 0 {
                 let regions = Vec::from_iter(file.cluster.regions.keys().map(ToString::to_string)).join(", ");
                 return Err(Failure::local(format!("{} has no audit trail of {regions}", path.display())));
             }

@@ -14,9 +14,7 @@ use clap::Args;
 use futures::future::join_all;
 use pi_client::Client;
 use pi_client::secrets::audit_gap::Cause;
-use pi_client::secrets::{
-    AuditEvent, AuditGap, AuditRow, ListAuditRowsRequest, ListAuditRowsResponse, ListTenantAuditRowsRequest,
-};
+use pi_client::secrets::{AuditEvent, AuditGap, AuditRow, ListTenantAuditRowsRequest};
 use pi_proto::audit_rows::{Findings, ROWS_MAX};
 use serde_json::{Value, json};
 
@@ -94,7 +92,7 @@ async fn search<'a>(
     let mut next = ListTenantAuditRowsRequest { region: region.to_string(), ..request.clone() };
     let mut findings = Findings::default();
     let failure = loop {
-        let mut page = match read_page(region, next.clone()).await {
+        let mut page = match region.read(Client::list_tenant_audit_rows, next.clone()).await {
             Ok(page) => page,
             Err(failure) => break Some(failure),
         };
@@ -112,16 +110,6 @@ async fn search<'a>(
     let mut page = findings.into_page();
     page.rows.sort_by_key(|row| (row.first_time_ms, row.last_time_ms));
     Searched { region, request, rows: page.rows, gaps: page.gaps, failure }
-}
-
-async fn read_page(target: Region<'_>, request: ListTenantAuditRowsRequest) -> Result<ListAuditRowsResponse> {
-    // Rolling upgrade from 0.15.0: its nodes have only `ListAuditRows`.
-    if is_of_one_secret(&request) && request.credential.is_empty() && request.until_ms.is_none() {
-        let ListTenantAuditRowsRequest { region, namespace, name, since_ms, page_token, .. } = request;
-        let request = ListAuditRowsRequest { region, namespace, name, since_ms, page_token };
-        return target.read(Client::list_audit_rows, request).await;
-    }
-    target.read(Client::list_tenant_audit_rows, request).await
 }
 
 async fn showing_progress<T>(cx: &Context, regions: &[Progress], work: impl Future<Output = T>) -> T {

@@ -56,12 +56,7 @@ pub(crate) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
             name: name.clone(),
             since_ms,
         };
-        let mut list = region.read_within(session.settings.timeout(), Client::list_readers, request).await?;
-
-        // Rolling upgrade from 0.15.0: its nodes ignore `since_ms`.
-        list.readers.retain(|reader| reader.time_ms >= since_ms);
-        list.complete_since_ms = list.complete_since_ms.max(since_ms);
-        Ok(list)
+        region.read_within(session.settings.timeout(), Client::list_readers, request).await
     };
 
     let (lists, tally) = session.read_each(list).await;

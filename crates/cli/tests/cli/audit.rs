@@ -10,7 +10,7 @@ use pi_proto::secrets::v1::{
 };
 use pi_proto::status::status;
 use pi_test_support::Exit;
-use tonic::{Code, Request, Response};
+use tonic::{Code, Request, Response, Status};
 
 use crate::fake::{Fake, Reply};
 use crate::home::home_of;
@@ -18,78 +18,82 @@ use crate::home::home_of;
 /// 2025-11-24T16:00:00Z.
 const TIME_MS: i64 = 1_764_000_000_000;
 
-/// Each search has two pages. The secret's name selects what happens in the second.
 #[tonic::async_trait]
 impl Audit for Fake {
-    async fn list_audit_rows(&self, request: Request<ListAuditRowsRequest>) -> Reply<ListAuditRowsResponse> {
-        let ListAuditRowsRequest { name, page_token, .. } = request.into_inner();
-        let row = |event, seconds: i64| {
-            let time_ms = TIME_MS + seconds * 1_000;
-            AuditRow { event: Some(event), count: 2, first_time_ms: time_ms, last_time_ms: time_ms }
-        };
-        let access = AuditEvent {
-            action: "access_image".into(),
-            principal: "builds".into(),
-            access_key_id: "PIAK1".into(),
-            client_address: "192.0.2.1".into(),
-            workload: [("pod", "web\x1b"), ("sub", "long")]
-                .map(|(key, value)| (key.into(), value.into()))
-                .into(),
-            outcome: "OK".into(),
-            generation: 3,
-            ..AuditEvent::default()
-        };
-        if page_token.is_empty() {
-            let (rows, next_page_token) = (vec![row(access, 0)], vec![1]);
-            let page = ListAuditRowsResponse {
-                rows,
-                next_page_token,
-                searched_bytes: 1,
-                remaining_bytes: 3,
-                gaps: vec![],
-            };
-            return Ok(Response::new(page));
-        }
-
-        drop(self.first_region.lock().await);
-        if name == "revoked" {
-            return Err(status(Code::PermissionDenied, reason::PERMISSION_DENIED, "denied", &[]).build());
-        }
-        let cause = Cause::from_str_name(&format!("CAUSE_{}", name.to_uppercase().replace('-', "_")));
-        let gap = |cause: Cause| AuditGap {
-            cause: cause.into(),
-            node_id: 2,
-            until_ms: TIME_MS + 500,
-            is_first_start: false,
-        };
-        let (action, principal, outcome) = ("delete_secret".into(), "erin".into(), "DENIED".into());
-        let purge =
-            AuditEvent { action, principal, outcome, purge: true, dry_run: true, ..Default::default() };
-        let (rows, gaps) = (vec![row(purge, 9), row(access, 5)], Vec::from_iter(cause.map(gap)));
-        Ok(Response::new(ListAuditRowsResponse { rows, gaps, ..Default::default() }))
+    async fn list_audit_rows(&self, _: Request<ListAuditRowsRequest>) -> Reply<ListAuditRowsResponse> {
+        Err(Status::unimplemented("`pi` does not call this"))
     }
 
-    /// The trail is young. A search for a credential finds nothing.
     async fn list_tenant_audit_rows(
         &self,
         request: Request<ListTenantAuditRowsRequest>,
     ) -> Reply<ListAuditRowsResponse> {
-        let row =
-            |event| AuditRow { event: Some(event), count: 2, first_time_ms: TIME_MS, last_time_ms: TIME_MS };
-        let mut rows = vec![
-            row(AuditEvent { namespace: "web".into(), name: "db".into(), ..Default::default() }),
-            row(AuditEvent { is_secret_unknown: true, ..Default::default() }),
-            row(AuditEvent { target_access_key_id: "PIAK2".into(), ..Default::default() }),
-        ];
-        rows.retain(|_| request.get_ref().credential.is_empty());
-        let start = AuditGap {
-            cause: Cause::TrailBegins.into(),
-            node_id: 2,
-            until_ms: TIME_MS,
-            is_first_start: true,
-        };
-        Ok(Response::new(ListAuditRowsResponse { rows, gaps: vec![start], ..Default::default() }))
+        let ListTenantAuditRowsRequest { namespace, name, credential, page_token, .. } = request.into_inner();
+        if namespace.is_empty() || name.is_empty() || !credential.is_empty() {
+            return Ok(Response::new(page_of_tenant(&credential)));
+        }
+        page_of_secret(self, &name, &page_token).await
     }
+}
+
+/// A search for one secret has two pages. The secret's name selects what happens in the second.
+async fn page_of_secret(fake: &Fake, name: &str, page_token: &[u8]) -> Reply<ListAuditRowsResponse> {
+    let row = |event, seconds: i64| {
+        let time_ms = TIME_MS + seconds * 1_000;
+        AuditRow { event: Some(event), count: 2, first_time_ms: time_ms, last_time_ms: time_ms }
+    };
+    let access = AuditEvent {
+        action: "access_image".into(),
+        principal: "builds".into(),
+        access_key_id: "PIAK1".into(),
+        client_address: "192.0.2.1".into(),
+        workload: [("pod", "web\x1b"), ("sub", "long")].map(|(key, value)| (key.into(), value.into())).into(),
+        outcome: "OK".into(),
+        generation: 3,
+        ..AuditEvent::default()
+    };
+    if page_token.is_empty() {
+        let (rows, next_page_token) = (vec![row(access, 0)], vec![1]);
+        let page = ListAuditRowsResponse {
+            rows,
+            next_page_token,
+            searched_bytes: 1,
+            remaining_bytes: 3,
+            gaps: vec![],
+        };
+        return Ok(Response::new(page));
+    }
+
+    drop(fake.first_region.lock().await);
+    if name == "revoked" {
+        return Err(status(Code::PermissionDenied, reason::PERMISSION_DENIED, "denied", &[]).build());
+    }
+    let cause = Cause::from_str_name(&format!("CAUSE_{}", name.to_uppercase().replace('-', "_")));
+    let gap = |cause: Cause| AuditGap {
+        cause: cause.into(),
+        node_id: 2,
+        until_ms: TIME_MS + 500,
+        is_first_start: false,
+    };
+    let (action, principal, outcome) = ("delete_secret".into(), "erin".into(), "DENIED".into());
+    let purge = AuditEvent { action, principal, outcome, purge: true, dry_run: true, ..Default::default() };
+    let (rows, gaps) = (vec![row(purge, 9), row(access, 5)], Vec::from_iter(cause.map(gap)));
+    Ok(Response::new(ListAuditRowsResponse { rows, gaps, ..Default::default() }))
+}
+
+/// The trail is young. A search for a credential finds nothing.
+fn page_of_tenant(credential: &str) -> ListAuditRowsResponse {
+    let row =
+        |event| AuditRow { event: Some(event), count: 2, first_time_ms: TIME_MS, last_time_ms: TIME_MS };
+    let mut rows = vec![
+        row(AuditEvent { namespace: "web".into(), name: "db".into(), ..Default::default() }),
+        row(AuditEvent { is_secret_unknown: true, ..Default::default() }),
+        row(AuditEvent { target_access_key_id: "PIAK2".into(), ..Default::default() }),
+    ];
+    rows.retain(|_| credential.is_empty());
+    let start =
+        AuditGap { cause: Cause::TrailBegins.into(), node_id: 2, until_ms: TIME_MS, is_first_start: true };
+    ListAuditRowsResponse { rows, gaps: vec![start], ..Default::default() }
 }
 
 #[test]

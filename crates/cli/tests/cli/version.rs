@@ -41,10 +41,10 @@ fn a_note_tells_the_previous_release_from_older_ones() {
     let fake = Fake::start(&["eu"], &[]);
     let home = home_of(&fake);
 
-    *fake.versions.lock().unwrap() = ("0.15.0", "0.15.0");
+    *fake.versions.lock().unwrap() = ("0.16.0", "0.16.0");
     home.pi(&["version", LONG_TIMEOUT]).reports("lack the newer features (the gateway, region eu)");
-    *fake.versions.lock().unwrap() = ("0.14.0", "0.15.0");
-    home.pi(&["version", LONG_TIMEOUT]).reports("supports no servers older than 0.15.0 (the gateway)");
+    *fake.versions.lock().unwrap() = ("0.15.0", "0.16.0");
+    home.pi(&["version", LONG_TIMEOUT]).reports("supports no servers older than 0.16.0 (the gateway)");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn cluster_status_tells_releases_apart_and_names_the_next_step_of_an_upgrade() {
 #[test]
 fn deploy_names_the_servers_that_are_older_than_the_previous_release() {
     let fake = Fake::start(&["mixed"], &[]);
-    *fake.versions.lock().unwrap() = ("0.14.0", "");
+    *fake.versions.lock().unwrap() = ("0.15.0", "");
     let home = home_of(&fake).var("PI_REGION", "");
     home.file("config", "", 0o600);
     let nodes = "1 = '127.0.0.1', 2 = '127.0.0.2', 3 = '127.0.0.3'";
@@ -92,8 +92,8 @@ fn deploy_names_the_servers_that_are_older_than_the_previous_release() {
 
     for options in ["", " --dry-run"] {
         let ran = home.run(&format!("cluster deploy -f cluster.toml --config config{options}"));
-        ran.fails(Exit::Error, "node 2 runs 0.2.0, node 3 runs 0.3.0, the gateway runs 0.14.0");
-        ran.reports("First upgrade them to 0.15.0");
+        ran.fails(Exit::Error, "node 2 runs 0.2.0, node 3 runs 0.3.0, the gateway runs 0.15.0");
+        ran.reports("First upgrade them to 0.16.0");
     }
 }
 

@@ -1,6 +1,5 @@
 //! Checks whether a key file or a KMS decrypts a backup's seeds.
 
-use pi_cluster_file::phrases::KEY_NOT_CHECKED;
 use pi_node::parsers::wrapped;
 use pi_seal::config::OpenError;
 use pi_seal::kms::{self, Kms, key_file};
@@ -14,7 +13,7 @@ pub(crate) enum Error {
     #[error("the key cannot open {unreadable} of the backup's {payloads} payload(s): {cause}")]
     Wrong { unreadable: u64, payloads: u64, cause: String },
     /// The key file cannot be read, or the KMS is down. The key may still be right.
-    #[error("{KEY_NOT_CHECKED}: {0}")]
+    #[error("cannot check whether the key opens the backup: {0}")]
     Unavailable(String),
     /// The KMS works, but is too slow with the backup's key. That key may still be right.
     #[error("the KMS works, but decrypting with key {key_id} timed out ({cause}). {RAISE_TIMEOUT}")]

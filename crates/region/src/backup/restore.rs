@@ -13,7 +13,6 @@ use std::io::{BufReader, Seek as _};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use pi_cluster_file::phrases::DAMAGED;
 use pi_cluster_file::reports::Restored;
 use pi_cluster_file::restore::Opened;
 use pi_node::config::{Checked, Identity};
@@ -201,7 +200,7 @@ fn check_key(
 fn record_damage(config: &Checked, keyring: &Keyring) -> anyhow::Result<()> {
     let Opened { unreadable, .. } = payloads::open_all(config, keyring)?;
     if unreadable > 0 {
-        errln!("Warning: {unreadable} {DAMAGED}, and do not open");
+        errln!("Warning: {unreadable} payload(s) are damaged, and do not open");
     }
 
     let path = config.plain.data_dir.join(DAMAGE_FILE);

@@ -18,7 +18,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use pi_cluster_file::phrases::{GATEWAY_NAME, NEEDS_RESTART, NOT_STARTED};
 use pi_cluster_file::reports::Installed;
 use pi_cluster_file::settings::{self, Change};
 use pi_node::config::{Checked, RELOADED};
@@ -224,7 +223,7 @@ impl<'a> Plan<'a> {
     /// The server, as messages name it.
     fn name(&self) -> String {
         let identity = self.node.as_ref().map(|(config, _)| &config.identity);
-        identity.map_or(GATEWAY_NAME.to_owned(), |it| format!("node {} of {}", it.node_id, it.region))
+        identity.map_or("gateway".to_owned(), |it| format!("node {} of {}", it.node_id, it.region))
     }
 
     fn reloaded_settings(&self) -> &'static [&'static str] {
@@ -288,7 +287,7 @@ impl<'a> Plan<'a> {
 
         if activated == Activated::Disabled && !options.is_for_restore {
             errln!(
-                "warning: {host}: {server} {NOT_STARTED}. Unless it was removed or has \
+                "warning: {host}: {server} is disabled, so it was not started. Unless it was removed or has \
                  data from before a restore, start it: `systemctl enable --now {}`",
                 program.name()
             );
@@ -303,7 +302,7 @@ impl<'a> Plan<'a> {
         }
         if !pending.is_empty() {
             outln!(
-                "{host}: {server} {NEEDS_RESTART} for {}. Restart one server at a time: \
+                "{host}: {server} needs a restart for {}. Restart one server at a time: \
                  /usr/share/doc/pi-secrets/operating/restarting.md",
                 pending.join(", ")
             );

@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 
 use super::login::{Login, exchange};
 use super::origins::{Origin, Origins};
-use super::{ByteString, ORIGINS, Observed, Original, Plan, RESTORES};
+use super::{ByteString, ORIGINS, Observed, Original, Plan};
 
 /// A secret as one region has it.
 pub(crate) struct Variant<'a> {
@@ -158,8 +158,7 @@ impl Plan<'_> {
             ));
         }
 
-        let restores = self.restores_annotation(self.restores_of(copy), &chosen.origins);
-        let annotations = json!({ORIGINS: chosen.origins.annotation(), RESTORES: restores});
+        let annotations = json!({ORIGINS: chosen.origins.annotation()});
         Ok(Some(json!({
             "metadata": {"resourceVersion": copy.version, "annotations": annotations},
             "data": {PAYLOAD_KEY: ByteString(chosen.payload.to_vec())},

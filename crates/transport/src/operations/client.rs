@@ -182,11 +182,6 @@ impl Network {
             from: Some(*from),
             timeout_ms: pi_runtime::time::millis(*limit),
         };
-
-        // Rolling upgrade from 0.15.0: its nodes have only `SearchAudit`, and ignore new fields.
-        if filter.secret().is_some() && filter.credential.is_none() && filter.until_ms.is_none() {
-            return Ok(peer.call(*limit, async |mut client| client.search_audit(request).await).await?);
-        }
         Ok(peer.call(*limit, async |mut client| client.search_tenant_audit(request).await).await?)
     }
 

@@ -30,10 +30,15 @@ pub struct Carried {
 }
 
 impl Fake {
-    /// Reads or changes the node's revocations. From the first call on, the node reports a version,
-    /// and refuses held requests.
+    /// Reads or changes the node's revocations. From the first call on, the node refuses held
+    /// requests.
     pub fn carried<T>(&self, work: impl FnOnce(&mut Carried) -> T) -> T {
-        work(self.state.lock().carried.get_or_insert_default())
+        self.state.lock().refuses_held = true;
+        self.with_carried(work)
+    }
+
+    fn with_carried<T>(&self, work: impl FnOnce(&mut Carried) -> T) -> T {
+        work(&mut self.state.lock().carried)
     }
 
     /// Replaces the revocations in force, and raises the version.
@@ -52,7 +57,7 @@ impl Revocations for Fake {
         request: Request<ListRevocationsRequest>,
     ) -> Result<Response<ListRevocationsResponse>, Status> {
         let mut parts = Vec::new();
-        self.carried(|it| {
+        self.with_carried(|it| {
             for word in &it.list {
                 let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(word);
                 let new = (!request.get_ref().known_digests.contains(&digest)).then(|| word.clone());
@@ -69,7 +74,7 @@ impl Revocations for Fake {
     ) -> Result<Response<DeliverRevocationsResponse>, Status> {
         let offered = request.get_ref().revocations.iter();
         let words = Vec::from_iter(offered.map(|it| String::from_utf8_lossy(it).into_owned()));
-        self.carried(|it| {
+        self.with_carried(|it| {
             it.deliveries.push(words.clone());
             if it.fails {
                 return Err(Status::unavailable("the fake fails"));

@@ -41,7 +41,7 @@ pub(super) async fn trail(
 ) -> Result<Outcome> {
     let Found { place, region, trail, heads, .. } = &found;
     let request = Request {
-        name: format!("{}:{}", place.name, trail.path).trim_end_matches(':').to_owned(),
+        name: format!("{place}:{}", trail.path),
         region: region.clone(),
         node: trail.node,
         names: trail.names.clone(),
@@ -54,9 +54,7 @@ pub(super) async fn trail(
 
     let verdict = pipe(&mut found.command, &mut check, file.wait, cx).await;
     match verdict.map_err(|failure| failure.at(&request.name))? {
-        verdict if verdict.has_end || found.place.old_config.is_some() => {
-            Ok(report(&found, &request, verdict, cx))
-        }
+        verdict if verdict.has_end => Ok(report(&found, &request, verdict, cx)),
         _ => {
             Err(Failure::local("the connection broke before the trail's end").at(request.name).advise(REPEAT))
         }
@@ -159,22 +157,11 @@ fn report(found: &Found, request: &Request, verdict: Verdict, cx: &Context) -> O
     if has_loss {
         cx.warn(&format!("{label}: the node has lost records, as the notes above say"));
     }
-    if found.place.old_config.is_some() {
-        cx.warn_once(&format!(
-            "{} has an earlier release, which cannot show the trails of earlier nodes, or confirm that the last \
-             records have arrived",
-            found.place.name
-        ));
-    }
     if has_other_key {
         cx.warn(&format!(
             "{label}: records of the secret may be missing, because the node has hashed names with another key than \
              the one in `keys` (/usr/share/doc/pi-secrets/operating/audit.md#search-as-an-operator)"
         ));
     }
-    if has_loss || has_other_key || found.place.old_config.is_some() {
-        Outcome::Warned
-    } else {
-        Outcome::Whole
-    }
+    if has_loss || has_other_key { Outcome::Warned } else { Outcome::Whole }
 }

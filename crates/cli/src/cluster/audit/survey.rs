@@ -3,28 +3,17 @@
 use std::collections::BTreeSet;
 
 use pi_cluster_file::Region;
-use pi_cluster_file::restore::InstalledNode;
 use pi_cluster_file::trails::{Head, Listing, Trail, Witness};
 use pi_types::RegionName;
 use tokio::process::Command;
 
 use crate::cluster::file::ClusterFile;
-use crate::cluster::program::Printed;
 use crate::failure::Failure;
-
-/// A machine, a pod, a volume or a copy.
-#[derive(Clone)]
-pub(crate) struct Place {
-    /// Its name in messages.
-    pub name: String,
-    /// The node's configuration file, if the place's `pi-region` can print only that node's trail.
-    /// Rolling upgrade from 0.15.0: its `pi-region` lacks `describe trails` and `describe records`.
-    pub old_config: Option<&'static str>,
-}
 
 /// A trail that can be read.
 pub(super) struct Found {
-    pub place: Place,
+    /// The name of the machine, pod, volume or copy that has it.
+    pub place: String,
     pub region: RegionName,
     pub trail: Trail,
     /// Prints the records.
@@ -45,12 +34,6 @@ pub(crate) struct Survey<'a> {
     pub(super) failures: Vec<Failure>,
 }
 
-impl Place {
-    pub(crate) fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), old_config: None }
-    }
-}
-
 impl Found {
     pub(super) fn label(&self) -> String {
         format!("node {} of {}", self.trail.node, self.region)
@@ -66,30 +49,27 @@ impl<'a> Survey<'a> {
     /// `command` makes a call of `pi-region` there.
     pub(crate) async fn add(
         &mut self,
-        place: Place,
+        place: &str,
         listing: Listing,
         command: impl AsyncFn(&[&str]) -> Command,
     ) -> usize {
         for cause in listing.unreadable {
-            self.fail(&place.name, Failure::local(format!("cannot read {cause}")));
+            self.fail(place, Failure::local(format!("cannot read {cause}")));
         }
         if listing.is_turned_off {
             self.fail(
-                &place.name,
+                place,
                 Failure::local("the node's audit trail is turned off, so it lacks the latest requests"),
             );
         }
-        self.witnesses.extend(listing.witnesses.into_iter().map(|witness| (place.name.clone(), witness)));
+        self.witnesses.extend(listing.witnesses.into_iter().map(|witness| (place.to_owned(), witness)));
 
         let before = self.found.len();
         for trail in listing.trails {
             let mut regions = self.file.cluster.regions.keys();
             let Some(region) = regions.find(|name| name.as_str() == trail.region).cloned() else { continue };
-            let command = match place.old_config {
-                Some(config) => command(&["audit", "print", "--config", config]).await,
-                None => command(&["describe", "records", "--", &trail.path]).await,
-            };
-            self.found.push(Found { place: place.clone(), region, trail, command, heads: Vec::new() });
+            let command = command(&["describe", "records", "--", &trail.path]).await;
+            self.found.push(Found { place: place.to_owned(), region, trail, command, heads: Vec::new() });
         }
         self.found.len() - before
     }
@@ -124,22 +104,12 @@ impl<'a> Survey<'a> {
         for Found { place, trail, heads, .. } in &mut all {
             for (source, witness) in self.witnesses.iter().filter(|(_, it)| applies(it, trail, &trails)) {
                 let of_node = witness.heads.iter().filter(|head| head.node == trail.node);
-                let is_of_other = witness.node != trail.node && *source != place.name;
+                let is_of_other = witness.node != trail.node && source != place;
                 heads.extend(of_node.map(|head| (head.clone(), is_of_other)));
             }
         }
         all
     }
-}
-
-/// The listing of a node that cannot list its trails. `heads` is from `pi-region audit heads`.
-/// Rolling upgrade from 0.15.0: its `pi-region` lacks `describe trails`.
-pub(crate) fn old_listing(node: InstalledNode, heads: Option<Printed>) -> Listing {
-    let heads = heads.map(|printed| Head::read_all(&printed.out)).unwrap_or_default();
-    let witness =
-        Witness { region: node.region.clone(), node: node.id, group: None, is_installed: true, heads };
-    let trail = Trail { region: node.region, node: node.id, group: None, path: String::new(), names: None };
-    Listing { trails: vec![trail], witnesses: vec![witness], ..Listing::default() }
 }
 
 /// Whether a witness's head of a node belongs to this trail of that node.

@@ -7,7 +7,6 @@ use std::process::Stdio;
 
 use futures::future::join_all;
 use pi_cluster_file::Region;
-use pi_cluster_file::phrases::USAGE_ERROR;
 use pi_cluster_file::trails::Listing;
 use serde_json::Value;
 
@@ -15,7 +14,7 @@ use self::reader::Readers;
 use super::kubectl::NODE_CONFIG;
 use super::objects::{CLAIM, POD};
 use super::{interrupt, keys, place};
-use crate::cluster::audit::survey::{Place, Survey, old_listing};
+use crate::cluster::audit::survey::Survey;
 use crate::cluster::audit::{self, AuditArgs};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::options::KubernetesArgs;
@@ -96,11 +95,11 @@ async fn ask_region(
         cx.note(&format!("note: starting a pod that mounts pvc/{} read-only", name_of(claim)));
     }
 
-    let of_pods = running
-        .values()
-        .map(async |&pod| (format!("pod/{}", name_of(pod)), list_node(readers, pod.clone()).await));
+    let of_pods = running.values().map(async |&pod| {
+        (format!("pod/{}", name_of(pod)), list(readers, pod.clone(), &["--config", NODE_CONFIG]).await)
+    });
     let of_volumes = others.iter().map(async |(&id, &claim)| {
-        let listed = async { list_volume(readers, readers.start(id, claim, objects).await?).await };
+        let listed = async { list(readers, readers.start(id, claim, objects).await?, &[]).await };
         (format!("pvc/{}", name_of(claim)), listed.await)
     });
     let (of_pods, of_volumes) = tokio::join!(join_all(of_pods), join_all(of_volumes));
@@ -109,9 +108,9 @@ async fn ask_region(
         // The regions' objects have the same names.
         let name = format!("{}/{name}", region.name);
         match answer {
-            Ok(Answer { pod, listing, old_config }) => {
+            Ok(Answer { pod, listing }) => {
                 let command = async |words: &[&str]| kubectl.pi_region_command(&pod, words, Stdio::null());
-                survey.add(Place { name, old_config }, listing, command).await;
+                survey.add(&name, listing, command).await;
             }
             Err(failure) => survey.fail(&name, failure),
         }
@@ -123,30 +122,10 @@ async fn ask_region(
 struct Answer {
     pod: Value,
     listing: Listing,
-    /// See [`Place::old_config`].
-    old_config: Option<&'static str>,
 }
 
-async fn list_node(Readers { kubectl, wait, .. }: &Readers, pod: Value) -> Result<Answer> {
-    let run = async |words: &[&str]| kubectl.pi_region(&pod, words, Stdio::null(), *wait).await;
-    match run(&["describe", "trails", "--config", NODE_CONFIG, VOLUME]).await {
-        // Rolling upgrade from 0.15.0: its `pi-region` shows only the installed node's trail.
-        Err(failure) if failure.to_string().contains(USAGE_ERROR) => {
-            let heads = run(&["audit", "heads", "--config", NODE_CONFIG]).await;
-            let listing = old_listing(kubectl.describe_node(&pod).await?, heads.ok());
-            Ok(Answer { pod, listing, old_config: Some(NODE_CONFIG) })
-        }
-        listed => Ok(Answer { listing: description(&listed?)?, pod, old_config: None }),
-    }
-}
-
-async fn list_volume(Readers { kubectl, wait, .. }: &Readers, pod: Value) -> Result<Answer> {
-    match kubectl.pi_region(&pod, &["describe", "trails", VOLUME], Stdio::null(), *wait).await {
-        // Rolling upgrade from 0.15.0: its `pi-region` reads no trail without the node's keys.
-        Err(failure) if failure.to_string().contains(USAGE_ERROR) => {
-            Err(Failure::local("the nodes' image is too old to read a volume without its node")
-                .advise(format!("Upgrade the region to {}", env!("CARGO_PKG_VERSION"))))
-        }
-        listed => Ok(Answer { listing: description(&listed?)?, pod, old_config: None }),
-    }
+async fn list(Readers { kubectl, wait, .. }: &Readers, pod: Value, options: &[&str]) -> Result<Answer> {
+    let words = [&["describe", "trails"], options, &[VOLUME]].concat();
+    let listed = kubectl.pi_region(&pod, &words, Stdio::null(), *wait).await?;
+    Ok(Answer { listing: description(&listed)?, pod })
 }

@@ -10,7 +10,6 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use pi_cluster_file::Kubernetes;
-use pi_cluster_file::phrases::USAGE_ERROR;
 use pi_cluster_file::restore::InstalledNode;
 use pi_types::terminal::shell_word;
 use serde_json::Value;
@@ -147,14 +146,6 @@ impl Kubectl {
         let mut exec = self.command(&["exec", "--stdin", name_of(pod), "-c", container, "--", "pi-region"]);
         exec.args(words).stdin(input);
         exec
-    }
-
-    /// Whether a `command` of the pod's `pi-region` lacks `--json`. The command itself cannot be
-    /// tried, because `kubectl exec` hangs if much of its input stays unread.
-    /// Rolling upgrade from 0.15.0: its `pi-region` lacks that option.
-    pub(super) async fn lacks_json(&self, pod: &Value, command: &str) -> bool {
-        let help = self.pi_region(pod, &[command, "--json", "--help"], Stdio::null(), CALL_TIMEOUT).await;
-        help.is_err_and(|failure| failure.to_string().contains(USAGE_ERROR))
     }
 
     /// Asks a node's pod what its volume has.

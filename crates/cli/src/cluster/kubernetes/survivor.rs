@@ -16,9 +16,9 @@ use super::objects::POD;
 use super::release::{Applier, Release};
 use super::{GUIDES, causes};
 use crate::cluster::findings::{Findings, Override};
+use crate::cluster::pi_region;
 use crate::cluster::program::CALL_TIMEOUT;
 use crate::cluster::workload::{is_held, pod_name};
-use crate::cluster::{pi_region, sentences};
 use crate::failure::{Failure, Result};
 
 const ACCEPT_LOSS: &str = "--accept-loss";
@@ -96,15 +96,9 @@ impl Release<'_> {
             return Ok(Volume::Empty);
         }
 
-        let recover = async |options: &[&str]| {
-            let words = [["recover", "--config", NODE_CONFIG].as_slice(), options].concat();
-            self.kubectl.pi_region(pod, &words, Stdio::null(), CALL_TIMEOUT).await
-        };
-        let survey = if self.kubectl.lacks_json(pod, "recover").await {
-            sentences::survey(recover(&[]).await)?
-        } else {
-            pi_region::description(&recover(&["--json"]).await?)?
-        };
+        let recover = ["recover", "--config", NODE_CONFIG, "--json"];
+        let printed = self.kubectl.pi_region(pod, &recover, Stdio::null(), CALL_TIMEOUT).await?;
+        let survey: Survey = pi_region::description(&printed)?;
 
         let mut lost = BTreeSet::new();
         for (id, other) in self.objects.of_nodes(POD) {

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use pi_cluster_file::trails::Listing;
 
-use super::pi_region::{NODE_CONFIG, installed_node};
-use super::ssh::{self, AS_NODE, Machine, NODE};
-use crate::cluster::audit::survey::{Place, old_listing};
+use super::pi_region::NODE_CONFIG;
+use super::ssh::{self, Machine, NODE};
 use crate::cluster::audit::{self, AuditArgs};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::pi_region::description;
@@ -23,18 +22,17 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &AuditArgs, cx: &Context) 
     let hosts: BTreeSet<_> = nodes.map(|node| &node.host).chain(&args.hosts).collect();
 
     for (host, answer) in ssh::ask_each(hosts.into_iter().map(|host| file.machine(host)), list).await {
-        let (place, listing) = match answer {
-            Ok(answer) => answer,
+        let listing = match answer {
+            Ok(listing) => listing,
             Err(failure) => {
                 survey.fail(host.as_str(), failure);
                 continue;
             }
         };
 
-        let program = if place.old_config.is_some() { AS_NODE } else { &[NODE] };
         let command =
-            async |words: &[&str]| file.machine(host).root_command(&[program, words].concat()).await;
-        if survey.add(place, listing, command).await == 0 && args.hosts.contains(host) {
+            async |words: &[&str]| file.machine(host).root_command(&[&[NODE], words].concat()).await;
+        if survey.add(host.as_str(), listing, command).await == 0 && args.hosts.contains(host) {
             survey
                 .fail(host.as_str(), Failure::local("the machine has no audit trail of the chosen regions"));
         }
@@ -42,15 +40,6 @@ pub(crate) async fn run(file: &ClusterFile<'_>, args: &AuditArgs, cx: &Context) 
     audit::print(survey, args, cx).await
 }
 
-async fn list(machine: Machine<'_>) -> Result<(Place, Listing)> {
-    let place = Place::new(machine.host.as_str());
-    let describe = [NODE, "describe", "trails", "--config", NODE_CONFIG, DATA_DIR];
-    if let Some(printed) = machine.run_if_known(&describe, "", None).await? {
-        return Ok((place, description(&printed)?));
-    }
-
-    // Rolling upgrade from 0.15.0: its `pi-region` shows only the installed node's trail.
-    let node = installed_node(machine).await?.ok_or_else(ssh::too_old)?;
-    let heads = machine.run(&[AS_NODE, &["audit", "heads", "--config", NODE_CONFIG]].concat(), None).await;
-    Ok((Place { old_config: Some(NODE_CONFIG), ..place }, old_listing(node, heads.ok())))
+async fn list(machine: Machine<'_>) -> Result<Listing> {
+    description(&machine.run(&[NODE, "describe", "trails", "--config", NODE_CONFIG, DATA_DIR], None).await?)
 }

@@ -25,9 +25,9 @@ use super::gateways::Gateways;
 use super::ssh::{GATEWAY, Machine, NODE, Outcomes, Unit};
 use crate::cluster::file::ClusterFile;
 use crate::cluster::generator::Generator;
+use crate::cluster::pi_region;
 use crate::cluster::preview::Preview;
 use crate::cluster::program::Printed;
-use crate::cluster::{pi_region, sentences};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -203,26 +203,22 @@ impl InstallOptions<'_> {
         // A node's *seal keys* protect the region's encryption keys. With `--replace-seal-keys`,
         // the machine's file may replace them during a rotation, and a file that would undo a step
         // of that rotation is refused. Without it, outdated keys would only cause a warning.
-        let command = [NODE, "install"];
-        let rest =
-            [["--replace-seal-keys"].as_slice(), self.flags.as_slice(), set_aside, more, &["-"]].concat();
-        let json: &[&str] = if self.is_for_restore { &["--json", "--for-restore"] } else { &["--json"] };
-        let (words, input) =
-            ([command.as_slice(), json, rest.as_slice()].concat(), hosts.join(machine.host.as_str()));
+        let command = [NODE, "install", "--json"];
+        let for_restore: &[&str] = if self.is_for_restore { &["--for-restore"] } else { &[] };
+        let words = [
+            command.as_slice(),
+            for_restore,
+            &["--replace-seal-keys"],
+            self.flags.as_slice(),
+            set_aside,
+            more,
+            &["-"],
+        ]
+        .concat();
 
-        if let Some(mut printed) = machine.run_if_known(&words, "", Some(&input)).await? {
-            let installed = pi_region::description(&printed)?;
-            printed.out = printed.out.split_inclusive('\n').filter(|line| !line.starts_with('{')).collect();
-            return Ok((printed, installed));
-        }
-
-        // Rolling upgrade from 0.15.0: its `pi-region` has neither of those two options.
-        let mut printed = machine.run(&[command.as_slice(), rest.as_slice()].concat(), Some(&input)).await?;
-        if self.is_for_restore {
-            sentences::hide_warnings_of_restore(&mut printed);
-        }
-        sentences::hide_logins(&mut printed);
-        let installed = sentences::installed(&printed);
+        let mut printed = machine.run(&words, Some(&hosts.join(machine.host.as_str()))).await?;
+        let installed = pi_region::description(&printed)?;
+        printed.out = printed.out.split_inclusive('\n').filter(|line| !line.starts_with('{')).collect();
         Ok((printed, installed))
     }
 }

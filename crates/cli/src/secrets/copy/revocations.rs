@@ -24,7 +24,7 @@ pub(super) async fn check(region: Region<'_>) -> Result {
         ),
         RevocationState::Unspecified => (
             "has not received the other regions' revocations, so a revoked key could read the copied passwords",
-            "An upgraded gateway that serves both regions delivers them. Without one, disable each key there that \
+            "A gateway that serves both regions delivers them. Without one, disable each key there that \
              the source has disabled or deleted (`pi credential list`), and then add --force"
                 .to_owned(),
         ),
@@ -33,7 +33,6 @@ pub(super) async fn check(region: Region<'_>) -> Result {
 }
 
 /// The state is unspecified until a gateway's first delivery to the leader has ended.
-/// Rolling upgrade from 0.15.0: its nodes and gateways leave the state unspecified.
 async fn state(region: Region<'_>) -> Result<RevocationState> {
     let until = Instant::now() + region.session.settings.read_timeout();
     loop {

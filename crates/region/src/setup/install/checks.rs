@@ -5,7 +5,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
-use pi_cluster_file::phrases::{ADDS_RETIRED_KEY, KEEPS_SEAL_KEY};
 use pi_cluster_file::stages::{Stage, Stages};
 use pi_node::config::Checked;
 use pi_seal::kms::key_file;
@@ -258,19 +257,20 @@ impl Plan<'_> {
         for key in keys.iter().filter(|key| !held.iter().any(|it| it.id == key.id)) {
             if new.get(&key.id) == Some(Stage::Restored) && !options.is_for_restore {
                 let id = &key.id;
-                self.warnings.push(format!("{ADDS_RETIRED_KEY} {id}. Unless a restore needs it, {LATEST}"));
+                self.warnings.push(format!(
+                    "the file adds the retired seal key {id}. Unless a restore needs it, {LATEST}"
+                ));
             }
         }
 
-        let [stops_encrypting, keeps] = KEEPS_SEAL_KEY;
         // The node has missed a rotation. Keep its old key, which encryption seeds may still need.
         if let Some(key) = held.first().filter(|key| new.get(&key.id) == Some(Stage::Retired)) {
             keys.push(key.clone());
             self.keeps_seal_key = true;
             self.files.insert(SEAL_FILE.to_owned(), key_file::to_text(&keys).to_string());
             self.warnings.push(format!(
-                "{stops_encrypting} {}, but keeps it. To remove it, repeat the command when `pi cluster keys` no \
-                 longer shows that key",
+                "the node stops encrypting with the retired seal key {}, but keeps it. To remove it, repeat the \
+                 command when `pi cluster keys` no longer shows that key",
                 key.id
             ));
         }
@@ -281,7 +281,7 @@ impl Plan<'_> {
             self.keeps_seal_key = true;
             self.files.insert(SEAL_FILE.to_owned(), key_file::to_text(&keys).to_string());
             self.warnings.push(format!(
-                "{keeps} {0}, because retired-{0}.keys lacks it. Follow the warning of \
+                "the node keeps the seal key {0}, because retired-{0}.keys lacks it. Follow the warning of \
                  `pi-region generate`, then run `pi cluster deploy -f FILE`",
                 key.id
             ));

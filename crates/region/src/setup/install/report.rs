@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use pi_auth::pki::Description;
-use pi_cluster_file::phrases::UNTIL_RESTART;
 use pi_cluster_file::settings;
 use pi_runtime::{errln, outln};
 use toml::{Table, Value};
@@ -48,9 +47,9 @@ impl Plan<'_> {
         }
         for (name, before) in entries(old, "regions") {
             match entries(&self.config, "regions").find(|(it, _)| *it == name) {
-                None => {
-                    warn(format!("no longer has region {name}. The gateway serves it only {UNTIL_RESTART}"))
-                }
+                None => warn(format!(
+                    "no longer has region {name}. The gateway serves it only until its next restart"
+                )),
                 Some((_, after)) if contacts(before).is_disjoint(&contacts(after)) => warn(format!(
                     "replaces all addresses of region {name}, so the gateway will look for it only at {}",
                     Vec::from_iter(contacts(after)).join(", ")

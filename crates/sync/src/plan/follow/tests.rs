@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::plan::{Listing, Owner, Step, Write};
+use crate::plan::{Listing, Owner, RESTORES, Step, Write};
 
 const REGISTRY: &str = "registry.test";
 const REGIONS: [&str; 3] = ["us", "eu", "asia"];
@@ -213,7 +213,7 @@ fn the_first_region_takes_a_login_back_once_it_has_it_or_has_replaced_it() {
 
         world.update("us", "yellow");
         world.expect(ALL, "yellow");
-        assert!(!world.annotation(ORIGINS).unwrap().contains("eu") && world.annotation(RESTORES).is_none());
+        assert!(!world.annotation(ORIGINS).unwrap().contains("eu"));
     }
 }
 
@@ -415,14 +415,28 @@ fn in_an_outage_no_immutable_copy_is_replaced_and_no_other_secret_changes() {
     }
 }
 
+/// Stored data: a sync of 0.16.0 raises the count by 2^32 while a copy has a borrowed login.
 #[test]
-fn the_marks_of_a_borrowed_login_keep_the_count_of_restores_and_end_with_the_login() {
+fn a_raised_count_of_restores_is_no_later_restore_and_ends_with_the_borrowed_login() {
     let mut world = after_an_outage();
-    assert_eq!(world.annotation(RESTORES), Some("us:4294967296"));
-    let own = Original::new(world.regions[0].metadata.clone(), payload("red", "us").into());
-    let patch = world.plan().cleanup_patch(&own, &world.observed().unwrap()).unwrap();
-    assert_eq!(patch["metadata"]["annotations"], json!({ORIGINS: null, RESTORES: null}));
+    let annotations = world.copy.as_mut().unwrap().metadata.annotations.as_mut().unwrap();
+    assert_eq!(annotations.insert(RESTORES.to_owned(), "us:4294967296".to_owned()), None);
+    let (plan, copy) = (world.plan(), world.observed().unwrap());
 
+    let borrowed = world.choose(ALL).original;
+    assert!(matches!(plan.step(&borrowed, Some(&copy)), Step::Nothing | Step::Write(_)));
+    assert_eq!(plan.copy(&borrowed, Some(&copy))["metadata"]["annotations"][RESTORES], "us:4294967296");
+    assert_eq!(plan.cleanup_patch(&borrowed, &copy), None);
+
+    let own = Original::new(world.regions[0].metadata.clone(), payload("red", "us").into());
+    let patch = plan.cleanup_patch(&own, &copy).unwrap();
+    assert_eq!(patch["metadata"]["annotations"], json!({ORIGINS: null, RESTORES: null}));
+}
+
+#[test]
+fn a_borrowed_login_keeps_the_count_of_restores() {
+    let mut world = after_an_outage();
+    let own = Original::new(world.regions[0].metadata.clone(), payload("red", "us").into());
     world.listing.restores = 2;
     world.expect(ALL, "green");
     world.rotate("eu", "red");

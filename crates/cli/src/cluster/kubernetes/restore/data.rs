@@ -20,7 +20,6 @@ use crate::cluster::kubernetes::objects::{Objects, POD};
 use crate::cluster::kubernetes::progress::Look;
 use crate::cluster::restore::RESTORE_FACTOR;
 use crate::cluster::restore::damage::Damage;
-use crate::cluster::sentences;
 use crate::cluster::wait::RetryDeadline;
 use crate::cluster::workload::{is_held, is_ready, name_of, pod_name, runs_node};
 use crate::context::Context;
@@ -51,8 +50,6 @@ impl Restore<'_> {
         let sent = self.release.kubectl.pi_region(&pod, &words, backup.into(), limit).await;
         if let Ok(printed) = &sent {
             printed.err.lines().for_each(|line| cx.show(line));
-            // Rolling upgrade from 0.15.0: only its warning has the number.
-            self.damage.set(Damage(sentences::damaged(printed).unwrap_or_default()));
         }
 
         let cause = match (self.wait_for_reports(cx).await, sent) {

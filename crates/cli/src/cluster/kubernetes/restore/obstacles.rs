@@ -16,11 +16,11 @@ use crate::cluster::kubernetes::helm::Lookup;
 use crate::cluster::kubernetes::keys;
 use crate::cluster::kubernetes::kubectl::NODE_CONFIG;
 use crate::cluster::kubernetes::objects::{Objects, POD};
+use crate::cluster::pi_region;
 use crate::cluster::preview::Preview;
 use crate::cluster::program::{CALL_TIMEOUT, Printed};
 use crate::cluster::restore::RESTORE_FACTOR;
 use crate::cluster::workload::{is_terminating, name_of, runs_node};
-use crate::cluster::{pi_region, sentences};
 use crate::context::unreadable;
 use crate::failure::{Failure, Result};
 
@@ -84,12 +84,7 @@ impl Restore<'_> {
     async fn try_key(&self, pod: &Value) -> Result<Restored> {
         let (kubectl, limit) = (&self.release.kubectl, self.release.file.wait.saturating_mul(RESTORE_FACTOR));
         let backup = File::open(self.args.backup()).map_err(unreadable(self.args.backup().display()))?;
-        let mut words = vec!["restore", "--config", NODE_CONFIG, "--alone", "--dry-run", "-"];
-        if kubectl.lacks_json(pod, "restore").await {
-            return sentences::restored(&kubectl.pi_region(pod, &words, backup.into(), limit).await?);
-        }
-
-        words.push("--json");
+        let words = ["restore", "--config", NODE_CONFIG, "--alone", "--dry-run", "-", "--json"];
         pi_region::description(&answered(kubectl.pi_region(pod, &words, backup.into(), limit).await?)?)
     }
 }

@@ -12,9 +12,9 @@ use pi_cluster_file::{Host, Region};
 use super::super::pi_region::NODE_CONFIG;
 use super::super::ssh::{AS_NODE, Machine};
 use crate::cluster::file::ClusterFile;
+use crate::cluster::pi_region;
 use crate::cluster::program::Printed;
 use crate::cluster::restore::{self, RESTORE_FACTOR};
-use crate::cluster::{pi_region, sentences};
 use crate::failure::{Failure, Result};
 
 /// Restores the backup on standard input, with the installed node as the region's only member.
@@ -51,13 +51,8 @@ impl<'a> Source<'a> {
 
     /// Runs a dry run of `pi-region restore` with the machine's installed configuration.
     pub(super) async fn try_on(&self, machine: Machine<'_>) -> Result<Restored> {
-        let (machine, words) = (with_restore_timeout(machine), [AS_NODE, RESTORE, &["--dry-run"]].concat());
-        let with_json = [words.as_slice(), &["--json"]].concat();
-        match machine.run_if_known(&with_json, "", Some(self.path)).await? {
-            Some(printed) => pi_region::description(&printed),
-            // Rolling upgrade from 0.15.0: its `pi-region` has no `--json`.
-            None => sentences::restored(&machine.run(&words, Some(self.path)).await?),
-        }
+        let words = [AS_NODE, RESTORE, &["--dry-run", "--json"]].concat();
+        pi_region::description(&with_restore_timeout(machine).run(&words, Some(self.path)).await?)
     }
 
     /// Checks that the login may run `pi-region` as the node's user, as [`restore_on`] does.

@@ -95,11 +95,6 @@ async fn a_hold_ends_only_for_a_recovered_node_or_one_that_cannot_be_asked() {
 
     operator.answer_exec(&with_voters(vec![1])).await;
     assert!(!operator.ok(&dry_run).await.contains("cannot check"));
-    // Rolling upgrade from 0.15.0: its `recover` has no `--json`, and fails for a recovered node.
-    let not_needed = "recover*--json*) echo 'error: unexpected argument' >&2; exit 2;;
-                      recover*) echo 'error: recovery is not needed, and nothing is lost' >&2; exit 1;;";
-    operator.answer_exec(&format!("{} {not_needed}", describes(1, true))).await;
-    assert!(!operator.ok(&dry_run).await.contains("cannot check"));
 
     // Voters that are still in `nodes` count while they start, but not if their pods cannot run.
     operator.answer_exec(&with_voters(vec![1, 4, 5])).await;

@@ -209,7 +209,7 @@ async fn all_copies_of_a_secret_share_the_requests_to_a_region() {
 async fn a_sync_with_only_the_first_region_does_not_undo_a_borrowed_login() {
     let Some((_cluster, site, eu)) = two_regions("sync-beside").await else { return };
     let prod = site.namespace("prod").await;
-    let released = pi_test_report::release_or_skip();
+    let released = pi_test_report::release();
     let released = released.map(|dir| site.sync_by(&dir, "credential", &[&prod], &["--adopt"]));
     let syncs = [site.sync(&[&prod], &[]), site.sync(&[&prod], &[BOTH])];
     for sync in syncs.iter().chain(&released) {
@@ -218,13 +218,12 @@ async fn a_sync_with_only_the_first_region_does_not_undo_a_borrowed_login() {
 
     let before = site.writes();
     rotate(&eu, "new").await;
-    syncs[0].await_logged("is from region eu-west1").await;
-    if let Some(released) = &released {
-        // Rolling upgrade from 0.15.0: its sync takes the copy for one from a later restore.
-        released.await_logged("refusing to change this Secret").await;
+    for sync in syncs[..1].iter().chain(&released) {
+        sync.await_logged("is from region eu-west1").await;
     }
     assert_eq!(site.secret(&prod, "regcred").await.unwrap()["data"], data("new"));
-    assert!(site.writes() <= before + 1);
+    // Rolling upgrade from 0.16.0: its sync writes once more, to raise the count of restores.
+    assert!(site.writes() <= before + 1 + usize::from(released.is_some()));
 
     rotate(&site.pi, "new").await;
     await_metadata(&site, &prod, |it| !it["annotations"].to_string().contains(EU)).await;

@@ -84,14 +84,6 @@ async fn the_trails_of_removed_nodes_are_printed_and_verified_and_each_gap_has_a
     assert_has(&audit(&machines, copy, Exit::Partial).await.err, &["broke before the trail's end"]);
     drop(cutting);
 
-    // Rolling upgrade from 0.15.0: its `pi-region` lacks `describe trails`.
-    let older =
-        machines.inject(2, Fault::Profile("SSH_ORIGINAL_COMMAND=${SSH_ORIGINAL_COMMAND/ trails/ later}"));
-    let ran = audit(&machines, copy, Exit::Warned).await;
-    assert_eq!(column(&ran, "node"), [1, 3, 4]);
-    assert_has(&ran.err, &["has an earlier release", "no trail of the removed node 2"]);
-    drop(older);
-
     // Node 2 has used another key than the one that the operator now has.
     fs::write(cluster.path("keys/regions/us-central1/audit-names.key"), "ab".repeat(32)).unwrap();
     let ran = audit(&machines, "--node 2 --secret alice/default/second", Exit::Warned).await;

@@ -11,11 +11,6 @@ use pi_e2e::{Exit, assert_has};
 use super::public_certificate::{PUBLIC, create_public_certificate, trust};
 use super::{assert_changes_nothing, formed, run};
 
-/// Lets a machine answer like a release whose `pi-region` reports only in sentences.
-/// Rolling upgrade from 0.15.0: its `pi-region` has no `--json`.
-const WITHOUT_JSON: &str = "if [[ $SSH_ORIGINAL_COMMAND = *--json* ]]; then \
-     echo \"error: unexpected argument '--json' found\" >&2; exit 2; fi";
-
 /// The [`masked`] output of a command that changes nothing.
 async fn output(machines: &Machines, words: &str, code: Exit) -> String {
     masked(machines, &assert_changes_nothing(machines, words, code).await)
@@ -45,9 +40,6 @@ async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrid
     let smaller = text.replace(&format!(", 3 = {:?}", cluster.host(3)), "");
     fs::write(cluster.file(), format!("gateway_settings.log.level = 'warn'\n{smaller}\n{changes}")).unwrap();
     assert_recorded("machines-plan", &output(&machines, "deploy --dry-run", Exit::Success).await);
-    let earlier = machines.inject(1, Fault::Profile(WITHOUT_JSON));
-    assert_recorded("machines-plan", &output(&machines, "deploy --dry-run", Exit::Success).await);
-    drop(earlier);
 
     // The file loses the name and the backups, and has a certificate that `pi` cannot check.
     create_public_certificate(&machines).await;
@@ -66,9 +58,6 @@ async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrid
     for command in ["deploy", "deploy --dry-run"] {
         assert_recorded("machines-refused", &output(&machines, command, Exit::Error).await);
     }
-
-    let _earlier = [1, 2, 3, GATEWAY].map(|machine| machines.inject(machine, Fault::Profile(WITHOUT_JSON)));
-    assert_recorded("machines-refused", &output(&machines, "deploy", Exit::Error).await);
 }
 
 #[tokio::test]
