@@ -1,18 +1,13 @@
 //! The modules of `main.rs` that have quick tests, so that `cargo xtask test` compiles no others.
 //! Every test of these modules is quick, unless it has `#[ignore = "slow"]`.
 
-mod cli {
-    mod command_lines;
-}
-
 mod manual {
-    mod guides;
-    mod settings;
+    mod reader;
+    mod readme;
 }
 
 mod pulls {
     mod kubelet;
-    mod plugins;
     mod pods;
 }
 
@@ -24,8 +19,4 @@ mod secrets {
 
 mod servers {
     mod allocator;
-}
-
-mod upgrades {
-    mod released;
 }

@@ -22,9 +22,7 @@ use pi_client::{CallOptions, Client};
 use pi_dev::{Role, bin_dir};
 use pi_e2e::command::{path_with_programs, with_input};
 use pi_e2e::request::{provider_request, store};
-use pi_e2e::{
-    CommandOutput, Exit, Pi, Registry, TestCluster, US, canary, one_region, request, shared, tenant,
-};
+use pi_e2e::{CommandOutput, Exit, Pi, Registry, TestCluster, US, canary, one_node, request, shared, tenant};
 use pi_test_support::preload;
 use pi_test_support::privileges::may_not_mount;
 use pi_types::docker_config::Keyring;
@@ -34,6 +32,9 @@ use serde_json::{Value, json};
 
 const USER: &str = "bob";
 const NOT_FOUND: &str = "credentials not found in native keychain\n";
+/// The results of `pi integrate --check` for a check that has failed, and for one that has not run.
+const FAILED: &str = "FAILED";
+const NOT_TESTED: &str = "not tested";
 
 /// A machine that pulls images: a home directory, with the plugins in `PATH`.
 struct Machine {
@@ -195,7 +196,6 @@ fn has_engine() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn skopeo_podman_and_docker_pull_with_the_current_password() {
     // Podman mounts when it unpacks an image.
     if let Some(reason) = may_not_mount() {
@@ -224,7 +224,7 @@ async fn skopeo_podman_and_docker_pull_with_the_current_password() {
     machine.write(".config/containers/registries.conf.d/50-pi.conf", &podman);
     for program in ["docker", "podman"] {
         let checked = machine.ok(&["pi", "integrate", program, "--check", registry.address()], "").await;
-        assert!(checked.contains("user bob") && !checked.contains("FAILED"), "{checked}");
+        assert!(checked.contains("user bob") && !checked.contains(FAILED), "{checked}");
     }
 
     machine.trust(&registry);
@@ -260,7 +260,6 @@ async fn skopeo_podman_and_docker_pull_with_the_current_password() {
 
 /// Docker's legacy builder fetches all listed credentials up front, and fails if one is missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn docker_build_and_login_use_pi_as_their_store() {
     if !has_engine() {
         return;
@@ -373,16 +372,15 @@ async fn provider_responses_are_valid_and_never_cached_past_expiry() {
     assert_eq!((&checked["ok"], &rows[7]["secret"]), (&json!(false), &json!("all")), "{checked:#}");
     let missing = machine.run(&[&check[..], &["quay.io"]].concat(), "").await;
     missing.exits(Exit::Error);
-    assert!(missing.out.contains("quay.io") && missing.out.contains("FAILED"), "{missing:#?}");
+    assert!(missing.out.contains("quay.io") && missing.out.contains(FAILED), "{missing:#?}");
 }
 
 /// A command, its stdin and the expected message.
 type Case<'a> = (&'a [&'a str], &'a str, &'a str);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
-    let mut cluster = TestCluster::start("plugin-faults", one_region).await.unwrap();
+    let mut cluster = TestCluster::start("plugin-faults", one_node).await.unwrap();
     let tenant = tenant("faults");
     let client = cluster.client(&tenant, US).await.unwrap();
     let secret = password("fault");
@@ -448,9 +446,7 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
     }
     operator.ok(&["credential", "enable", key]).await;
 
-    for node in cluster.nodes(US) {
-        cluster.kill(Role::Region, US, node).await.unwrap();
-    }
+    cluster.kill(Role::Region, US, 1).await.unwrap();
     for (words, input) in &lookups {
         let printed = machine.fault(words, input).await;
         assert!(

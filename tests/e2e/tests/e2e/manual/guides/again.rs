@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use pi_e2e::files::read;
 
-use super::follow;
+use super::follow_some;
 use super::page::{self, Step};
 use super::shell::Shell;
 
@@ -21,10 +21,26 @@ const POSSESSIONS: &str = r#"{
     grep -rH --include='*.yaml' pisk_ ~
 } 2>/dev/null || true"#;
 
-/// Follows a page, and then repeats it.
-pub fn follow_twice(name: &str, shell: &mut Shell) {
-    follow(name, shell);
-    repeat_some(name, shell, |_| true);
+/// How often the reader runs a page's blocks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Passes {
+    One,
+    Two,
+}
+
+impl Passes {
+    /// Follows a page, and in a second pass repeats it.
+    pub fn follow(self, name: &str, shell: &mut Shell) {
+        self.follow_some(name, shell, |_| true);
+    }
+
+    /// Like [`Self::follow`], with only the chosen steps.
+    pub fn follow_some(self, name: &str, shell: &mut Shell, is_chosen: impl Fn(&Step) -> bool) {
+        follow_some(name, shell, &is_chosen);
+        if self == Self::Two {
+            repeat_some(name, shell, &is_chosen);
+        }
+    }
 }
 
 /// Repeats the chosen steps of a page, and panics if the reader has less than before.

@@ -17,7 +17,6 @@ const STORE_OWN: &str = "echo of-team-web | pi --config team-web.yaml secret cre
                          --all-regions --docker-server=127.0.0.1:1 --docker-username=web --docker-password-stdin";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn six_teams_share_one_secret_which_one_command_rotates() {
     if let Some(reason) = ControlPlane::skip_reason() {
         return pi_test_report::skip(reason);

@@ -8,7 +8,7 @@ use pi_test_report::markdown;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::again::follow_twice;
+use super::again::Passes;
 use super::homes::{job, shell};
 use super::shell::Shell;
 use super::{output, page};
@@ -75,7 +75,6 @@ fn count_commands(block: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn four_commands_lead_from_a_running_region_to_a_keyless_pull_without_a_restart() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
     let cluster = Generated::started(ONE_NODE).await.unwrap();
@@ -112,11 +111,24 @@ async fn four_commands_lead_from_a_running_region_to_a_keyless_pull_without_a_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_commands_of_the_guide_to_manifests_work() {
+    follow_guide_to_manifests(Passes::One).await;
+}
+
+async fn follow_guide_to_manifests(passes: Passes) {
     let Some(issuer) = Issuer::start_or_skip() else { return };
     let cluster = Generated::started(&region_with(&issuer)).await.unwrap();
 
     let (mut shell, _home) = operator(&cluster, &issuer);
-    follow_twice("docs/operating/access-manifests.md", &mut shell);
+    passes.follow("docs/operating/access-manifests.md", &mut shell);
+}
+
+mod second_pass {
+    use super::{Passes, follow_guide_to_manifests};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow"]
+    async fn a_second_run_of_the_guide_to_manifests_loses_nothing() {
+        follow_guide_to_manifests(Passes::Two).await;
+    }
 }

@@ -32,7 +32,6 @@ pi --config dave.yaml secret delete gone -n team
 pi credential delete globex:dave -r us-central1"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn after_a_leak_or_a_removal_no_rollback_brings_a_password_back() {
     if pi_test_report::lacks(&["jq"]) {
         return;

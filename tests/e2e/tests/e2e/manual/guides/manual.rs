@@ -11,10 +11,10 @@ use pi_e2e::files::{read, root};
 use pi_e2e::{Registry, US};
 use pi_test_report::markdown;
 
-use super::again::{follow_twice, repeat_some};
+use super::again::Passes;
 use super::page::Step;
 use super::shell::Shell;
-use super::{follow, follow_some, shell_in};
+use super::{follow, shell_in};
 
 /// The guides that are followed here. A guide may use what an earlier one has created.
 const FOLLOWED: &[&str] = &[
@@ -77,7 +77,13 @@ const OUTSIDE_CA: &str = "docs/reference/outside-ca.md";
 pub const PASSWORD: &str = "new";
 
 /// Follows every guide, in the shell that has followed the tutorial.
-pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registry: &Registry) {
+pub fn follow_guides(
+    reader: &mut Shell,
+    home: &Path,
+    cluster: &Cluster,
+    registry: &Registry,
+    passes: Passes,
+) {
     reader.must_run(&format!("export SSL_CERT_FILE={:?}", registry.ca()));
     act_as_node(reader, home, cluster);
 
@@ -86,23 +92,25 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
         reader.must_run("cd");
         match guide {
             "pulling/docker.md" | "pulling/podman.md" => {
-                on_another_machine(&page, registry, &format!("pi config import {home:?}/builds.yaml"));
+                let setup = format!("pi config import {home:?}/builds.yaml");
+                on_another_machine(&page, registry, &setup, passes);
             }
             "pulling/ci.md" => {
-                on_another_machine(&page, registry, &format!("PI_CREDENTIAL=$(<{home:?}/builds.yaml)"));
+                let setup = format!("PI_CREDENTIAL=$(<{home:?}/builds.yaml)");
+                on_another_machine(&page, registry, &setup, passes);
             }
             "operating/keys-and-certificates.md" => {
-                follow_twice(&page, reader);
+                passes.follow(&page, reader);
                 // That page has the single commands, whose CA a later guide uses.
                 reader.must_run("mkdir single && cd single");
-                follow_some_twice(OUTSIDE_CA, reader, |step| !checks_a_backup(step));
+                passes.follow_some(OUTSIDE_CA, reader, |step| !checks_a_backup(step));
                 reader.must_run("mkdir -p ~/keys && cp -a ca ~/keys/");
             }
             "operating/backups.md" => {
-                follow_twice(&page, reader);
+                passes.follow(&page, reader);
                 // The archive checks the backup that the guide has taken.
-                follow_some_twice(OUTSIDE_CA, reader, checks_a_backup);
-                follow_twice("docs/reference/machines.md", reader);
+                passes.follow_some(OUTSIDE_CA, reader, checks_a_backup);
+                passes.follow("docs/reference/machines.md", reader);
             }
             "rotating.md" => {
                 registry.set_password("bob", "rotated").unwrap();
@@ -117,22 +125,16 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                     let is_chosen = |step: &Step| {
                         step.commands.contains("rollback") == is_undo && !step.commands.contains("outdated")
                     };
-                    follow_some_twice(&page, reader, is_chosen);
+                    passes.follow_some(&page, reader, is_chosen);
                 }
             }
             "api.md" => match pi_e2e::python::environment() {
                 Ok(python) => follow_with_python(&page, reader, home, &python),
                 Err(error) => pi_test_report::skip(&format!("{page} needs python3 and PyPI: {error:#}")),
             },
-            _ => follow_twice(&page, reader),
+            _ => passes.follow(&page, reader),
         }
     }
-}
-
-/// Follows the chosen steps of a page, and then repeats them.
-fn follow_some_twice(page: &str, reader: &mut Shell, is_chosen: impl Fn(&Step) -> bool) {
-    follow_some(page, reader, &is_chosen);
-    repeat_some(page, reader, &is_chosen);
 }
 
 fn checks_a_backup(step: &Step) -> bool {
@@ -177,12 +179,12 @@ fn act_as_node(reader: &mut Shell, home: &Path, cluster: &Cluster) {
 }
 
 /// Follows a page as a user who has only the pull credential.
-fn on_another_machine(page: &str, registry: &Registry, setup: &str) {
+fn on_another_machine(page: &str, registry: &Registry, setup: &str, passes: Passes) {
     let home = tempfile::tempdir().unwrap();
     let mut shell = shell_in(home.path());
     shell.must_run(&format!("export SSL_CERT_FILE={:?} XDG_RUNTIME_DIR=$HOME\n{setup}", registry.ca()));
     shell.substitute("registry.example.com", registry.address());
-    follow_twice(page, &mut shell);
+    passes.follow(page, &mut shell);
 }
 
 /// Follows a page that starts in a checkout, with a Python that already has its packages.

@@ -10,7 +10,7 @@ use pi_e2e::sync_pod::Pod;
 use pi_e2e::{ControlPlane, TestCluster, one_node, payload, payload_of};
 use serde_json::{Value, json};
 
-use super::again::repeat_some;
+use super::again::{Passes, repeat_some};
 use super::page::Step;
 use super::shell::Shell;
 use super::{follow_some, shell_in};
@@ -20,8 +20,11 @@ const NAMESPACES: [&str; 10] = ["api", "auth", "blog", "ci", "data", "jobs", "ma
 const TYPE: &str = "kubernetes.io/dockerconfigjson";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn thirty_secrets_move_in_and_out_without_being_deleted_or_changed() {
+    move_in_and_out(Passes::One).await;
+}
+
+async fn move_in_and_out(passes: Passes) {
     if let Some(reason) = ControlPlane::skip_reason() {
         return pi_test_report::skip(reason);
     }
@@ -56,8 +59,10 @@ async fn thirty_secrets_move_in_and_out_without_being_deleted_or_changed() {
     let pod = Pod::of_sync(&kube, "pi-sync").await;
     let sync = pod.start_sync();
     follow_section("### 4.", &mut shell);
-    repeat_some(PAGE, &mut shell, in_section("### 1."));
-    repeat_some(PAGE, &mut shell, in_section("### 3."));
+    if passes == Passes::Two {
+        repeat_some(PAGE, &mut shell, in_section("### 1."));
+        repeat_some(PAGE, &mut shell, in_section("### 3."));
+    }
 
     assert_eq!(contents(&kube).await, before);
     let adopted = shell.must_run("kubectl get secrets -A -l secrets.pi/tenant=acme -o json");
@@ -165,4 +170,14 @@ async fn contents(kube: &ControlPlane) -> BTreeMap<String, Value> {
     let list = kube.get(&format!("/api/v1/secrets?fieldSelector=type={TYPE}")).await.unwrap().unwrap();
     let secrets = list["items"].as_array().unwrap().iter();
     secrets.map(|secret| (secret["metadata"]["uid"].to_string(), secret["data"].clone())).collect()
+}
+
+mod second_pass {
+    use super::{Passes, move_in_and_out};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow"]
+    async fn a_second_import_and_installation_change_no_secret() {
+        move_in_and_out(Passes::Two).await;
+    }
 }

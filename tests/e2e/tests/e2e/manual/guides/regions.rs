@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use pi_e2e::files::read;
 use pi_e2e::generated::GATEWAY;
+use pi_e2e::mask::Mask;
 use pi_e2e::ssh::Machines;
 use pi_e2e::{EU, PATIENCE, Registry, US, assert_has};
 use pi_test_report::markdown;
@@ -42,7 +43,6 @@ struct Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_region_is_added_lost_regained_and_removed_without_a_holders_key() {
     let Some(machines) = Machines::start().await else { return };
     let mut site = Site::with_one_region(machines).await;
@@ -118,7 +118,8 @@ impl Site {
             }
             self.run(&step);
         }
-        assert!(!self.operator.must_run("pi --config config credential list >/dev/null").contains("differ"));
+        let warnings = self.operator.must_run("pi --config config credential list >/dev/null");
+        assert_eq!(Mask::default().apply(&warnings), "");
         self.tenant.must_run("pi --config ci.yaml auth whoami -r us-central1");
         assert_has(&self.operator.must_run("pi --config config get tenants acme -r us-central1"), &["9/12"]);
         self.puller.must_run(&format!("PI_REGION={US} {PULL}"));

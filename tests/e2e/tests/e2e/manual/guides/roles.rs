@@ -33,7 +33,6 @@ const UNRUN: [(&str, &str); 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn each_block_works_with_the_rights_that_it_names_and_no_personal_password_is_stored() {
     let Some(mut site) = Site::start().await else { return };
 

@@ -77,7 +77,6 @@ copy() {
 }"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn after_the_guide_every_holder_pulls_without_the_old_password() {
     if pi_test_report::lacks(&["jq"]) {
         return;

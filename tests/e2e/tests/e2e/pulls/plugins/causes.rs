@@ -8,7 +8,10 @@ use pi_test_support::certificates::{Authority, Identity};
 use pi_test_support::http::{Answer, Request, Server};
 use tokio::io::{AsyncWriteExt as _, sink};
 
-use super::{Machine, payload};
+use super::{Machine, NOT_TESTED, payload};
+
+/// The advice to store another login.
+const STORE_ANOTHER: &str = "pi secret update";
 
 /// A machine whose Podman gets a login for `registry` from Pi, and trusts the certificate `ca`.
 async fn machine_for(cluster: &TestCluster, registry: &str, ca: &str) -> Machine {
@@ -31,7 +34,6 @@ async fn check(machine: &Machine, image: &str, code: Exit) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_names_the_cause_of_a_refused_image() {
     let cluster = shared().await.unwrap();
     // As behind a firewall that drops packets, no handshake with this port gets an answer.
@@ -67,13 +69,12 @@ async fn the_check_names_the_cause_of_a_refused_image() {
         ] {
             let printed = check(&machine, &format!("{registry}/{image}"), Exit::Error).await;
             assert_has(&printed, &[cause]);
-            assert_eq!(printed.contains("pi secret update"), is_the_login, "{printed}");
+            assert_eq!(printed.contains(STORE_ANOTHER), is_the_login, "{printed}");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_does_not_blame_an_accepted_login_for_a_400() {
     let cluster = shared().await.unwrap();
     let registry = Server::start(|_, request| match (request.method.as_str(), request.path.as_str()) {
@@ -92,12 +93,11 @@ async fn the_check_does_not_blame_an_accepted_login_for_a_400() {
         ("app:2", Exit::Error, "the registry returned 400"),
     ] {
         let printed = check(&machine, &format!("{registry}/{image}"), code).await;
-        assert!(printed.contains(expected) && !printed.contains("pi secret update"), "{printed}");
+        assert!(printed.contains(expected) && !printed.contains(STORE_ANOTHER), "{printed}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_blames_a_login_to_which_the_root_answers_400() {
     let cluster = shared().await.unwrap();
     let like_ecr = Server::start(|_, request| match request.header("authorization") {
@@ -108,11 +108,10 @@ async fn the_check_blames_a_login_to_which_the_root_answers_400() {
     let machine = machine_for(&cluster, &registry, &Identity::new("127.0.0.1", false).pem()).await;
 
     let printed = check(&machine, &format!("{registry}/app:1"), Exit::Error).await;
-    assert_has(&printed, &["its own AWS region", "pi secret update"]);
+    assert_has(&printed, &["its own AWS region", STORE_ANOTHER]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_of_a_public_image_offers_the_login_only_after_a_challenge() {
     let cluster = shared().await.unwrap();
     let identity = Identity::new("127.0.0.1", false);
@@ -136,7 +135,6 @@ async fn the_check_of_a_public_image_offers_the_login_only_after_a_challenge() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_client_certificate_does_not_excuse_a_server_that_closes_during_the_handshake() {
     let cluster = shared().await.unwrap();
     // As a load balancer without a backend does.
@@ -158,7 +156,6 @@ async fn a_client_certificate_does_not_excuse_a_server_that_closes_during_the_ha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_passes_untested_if_pulls_have_the_client_certificate_that_it_lacks() {
     if pi_test_report::lacks(&["openssl"]) {
         return;
@@ -193,7 +190,7 @@ async fn the_check_passes_untested_if_pulls_have_the_client_certificate_that_it_
         for (name, file) in [("client.cert", &pair.certificate), ("client.key", &pair.key)] {
             machine.write(&certs(&registry, name), &std::fs::read_to_string(file).unwrap());
         }
-        assert_has(&check(&machine, &image, Exit::Success).await, &["not tested", "client.cert"]);
+        assert_has(&check(&machine, &image, Exit::Success).await, &[NOT_TESTED, "client.cert"]);
 
         // A client certificate does not excuse a server that the machine does not trust.
         std::fs::remove_file(machine.at(&certs(&registry, "ca.crt"))).unwrap();

@@ -11,7 +11,7 @@ use pi_e2e::{EU, Exit, Pi, Registry, TestCluster, US, canary, shared, tenant};
 use pi_test_support::http;
 use serde_json::{Value, json};
 
-use super::{Machine, USER, password, payload, stand_ins, update};
+use super::{Machine, NOT_TESTED, USER, password, payload, stand_ins, update};
 
 const DOCKER: &str = ".docker/config.json";
 const AUTH: &str = ".config/containers/auth.json";
@@ -93,7 +93,6 @@ fn expired_token() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
     if pi_test_report::lacks(&["docker"]) {
         return;
@@ -141,7 +140,7 @@ async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
 
     let machine = machine_with(&env(&[], BOTH));
     let checked = machine.ok(&["pi", "integrate", "docker", "--check", &image], "").await;
-    assert!(!checked.contains("not tested"), "{checked}");
+    assert!(!checked.contains(NOT_TESTED), "{checked}");
     assert!(
         checked.contains("user bob from secret regcred in us-central1: it is older than another secret"),
         "{checked}"
@@ -163,7 +162,6 @@ async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_runs_every_provider_as_a_kubelet_would() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("providers");
@@ -232,7 +230,6 @@ async fn the_check_runs_every_provider_as_a_kubelet_would() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_tries_every_region_that_the_plugin_would_fail_over_to() {
     let mut cluster = TestCluster::start("check-failover", |spec| spec.nodes = 1).await.unwrap();
     let login = |password| payload(&[("r.test", password)]);
@@ -301,7 +298,6 @@ async fn the_check_tries_every_region_that_the_plugin_would_fail_over_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_of_a_setup_for_pods_needs_no_token() {
     // Nothing listens there, and no token is verified.
     let issuer = r#"{name="k8s", kind="kubernetes", url="https://127.0.0.1:1"}"#;
@@ -352,7 +348,6 @@ async fn the_check_of_a_setup_for_pods_needs_no_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_passes_for_a_plain_http_registry_and_sends_it_no_login() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("plain-http");
@@ -378,7 +373,6 @@ async fn the_check_passes_for_a_plain_http_registry_and_sends_it_no_login() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn an_answer_in_plain_http_hides_no_fault_of_a_registry_with_tls() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("both-ports");
@@ -407,7 +401,6 @@ async fn an_answer_in_plain_http_hides_no_fault_of_a_registry_with_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_and_write_name_an_earlier_login_of_nerdctl() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("nerdctl");
@@ -444,7 +437,6 @@ async fn the_check_and_write_name_an_earlier_login_of_nerdctl() {
 
 /// The expected values are those of real pulls with these two versions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_searches_for_files_like_the_installed_podman() {
     const OLD: &str = "4.3.1";
     const NEW: &str = "6.1.1";

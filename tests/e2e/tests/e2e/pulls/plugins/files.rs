@@ -9,7 +9,6 @@ use pi_e2e::{EU, Exit, Pi, US, shared, tenant};
 use super::Machine;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_new_credential_pulls_without_further_settings_and_guesses_no_target_of_a_change() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("new-file");
@@ -59,7 +58,6 @@ async fn a_new_credential_pulls_without_further_settings_and_guesses_no_target_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn no_program_prints_a_credential_that_is_given_as_a_path() {
     let mut machine = Machine { home: tempfile::tempdir().unwrap(), env: Vec::new() };
     machine.ok(&["pi", "credential", "create", "ci", "--operator", "--offline", "-o", "ci.yaml"], "").await;

@@ -27,7 +27,6 @@ impl Machine {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_login_comes_first_for_its_user_and_serves_no_other() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("logins");
@@ -66,7 +65,6 @@ async fn a_login_comes_first_for_its_user_and_serves_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_first_login_is_personal_and_is_served_only_by_its_secrets_name() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("first-login");
@@ -106,7 +104,6 @@ async fn a_first_login_is_personal_and_is_served_only_by_its_secrets_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn only_its_own_user_renews_a_shared_login_which_stays_shared() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("replaced");
@@ -135,7 +132,6 @@ async fn only_its_own_user_renews_a_shared_login_which_stays_shared() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_login_whose_date_has_passed_loses_only_a_tie() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("passed-date");
@@ -157,7 +153,6 @@ async fn a_login_whose_date_has_passed_loses_only_a_tie() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn no_rollback_brings_a_login_back_after_its_logout() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("logout");
@@ -192,7 +187,6 @@ async fn no_rollback_brings_a_login_back_after_its_logout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_logout_removes_only_a_personal_login() {
     const SERVER: &str = "r.example.com";
     let cluster = shared().await.unwrap();
@@ -226,7 +220,6 @@ async fn a_logout_removes_only_a_personal_login() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn parallel_logins_and_logouts_all_succeed() {
     let cluster = shared().await.unwrap();
     let mut runner = Machine::with(&cluster, &tenant("parallel"), "read,write,access").await;
@@ -246,7 +239,6 @@ async fn parallel_logins_and_logouts_all_succeed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn long_passwords_and_identity_tokens_come_back_unchanged() {
     let cluster = shared().await.unwrap();
     let mut machine = Machine::with(&cluster, &tenant("tokens"), "write,access").await;
@@ -273,7 +265,6 @@ async fn long_passwords_and_identity_tokens_come_back_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_logout_reads_the_login_secret_once() {
     let cluster = cluster_with("logout-reads", &[]).await;
     let mut alice = Machine::with(&cluster, &tenant("reads"), "write,access").await;
@@ -293,7 +284,6 @@ async fn a_logout_reads_the_login_secret_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_login_that_equals_the_teams_follows_its_rotation() {
     const SERVER: &str = "r.example.com";
     let cluster = shared().await.unwrap();
@@ -325,7 +315,6 @@ async fn a_login_that_equals_the_teams_follows_its_rotation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_logout_does_not_end_another_users_equal_login() {
     const SERVER: &str = "r.example.com";
     let cluster = shared().await.unwrap();
@@ -343,7 +332,6 @@ async fn a_logout_does_not_end_another_users_equal_login() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_helper_neither_stores_nor_returns_account_tokens_and_a_logout_removes_them() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("account-tokens");
@@ -368,20 +356,20 @@ async fn the_helper_neither_stores_nor_returns_account_tokens_and_a_logout_remov
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_login_reports_what_it_removes_and_how_to_undo_that() {
+    const REMOVED: &str = "removed the earlier login";
     let cluster = shared().await.unwrap();
     let tenant = tenant("removed-login");
     let team = payload(&[("a.test", "team"), ("b.test", "team")]);
     store(&cluster.client(&tenant, US).await.unwrap(), "team", team).await;
     let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
     alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
-    assert!(!alice.login("a.test", USER, "team").await.contains("removed"));
+    assert!(!alice.login("a.test", USER, "team").await.contains(REMOVED));
 
     for (server, is_last) in [("a.test", true), ("b.test", false)] {
         alice.login(server, USER, "own").await;
         let warning = alice.login(server, USER, "team").await;
-        assert!(warning.contains(&format!("removed the earlier login for {server}")), "{warning}");
+        assert!(warning.contains(&format!("{REMOVED} for {server}")), "{warning}");
         assert_eq!(warning.contains("deleted that secret"), is_last, "{warning}");
 
         alice.ok(&["sh", "-c", warning.split('`').nth(1).unwrap()], "").await;
@@ -390,7 +378,6 @@ async fn a_login_reports_what_it_removes_and_how_to_undo_that() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_login_and_a_merge_warn_if_skopeo_cannot_read_the_shortened_payload() {
     let cluster = shared().await.unwrap();
     let mut alice = Machine::with(&cluster, &tenant("shortened"), "read,write,access").await;
@@ -412,7 +399,6 @@ async fn a_login_and_a_merge_warn_if_skopeo_cannot_read_the_shortened_payload() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_guide_erases_account_tokens_and_nothing_else() {
     if pi_test_report::lacks(&["jq"]) {
         return;
@@ -458,7 +444,6 @@ async fn the_guide_erases_account_tokens_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn an_accidental_character_in_a_login_gets_one_warning_even_if_the_login_is_personal() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("typos");

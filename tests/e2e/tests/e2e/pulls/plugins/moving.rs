@@ -11,7 +11,6 @@ const DOCKER: &str = ".docker/config.json";
 const CHECK: [&str; 4] = ["pi", "integrate", "docker", "--check"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_of_a_registry_fails_if_two_of_its_paths_need_different_logins() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("paths");
@@ -50,7 +49,6 @@ async fn the_check_of_a_registry_fails_if_two_of_its_paths_need_different_logins
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_check_fails_until_its_command_has_removed_a_saved_password() {
     if pi_test_report::lacks(&["docker", "podman"]) {
         return;

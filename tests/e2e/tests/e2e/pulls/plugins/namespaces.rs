@@ -29,7 +29,6 @@ async fn pi(machine: &Machine, line: &str) -> pi_e2e::CommandOutput {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_pull_with_two_namespaces_takes_as_many_requests_as_with_one() {
     let right = password("shared");
     let registry = Registry::start(&[(USER, &right)]).await.unwrap();
@@ -68,7 +67,6 @@ async fn a_pull_with_two_namespaces_takes_as_many_requests_as_with_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn of_several_namespaces_only_the_first_gets_logins_and_each_follows_its_rotations() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("first-namespace");
@@ -107,7 +105,6 @@ async fn of_several_namespaces_only_the_first_gets_logins_and_each_follows_its_r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn the_provider_for_a_shared_namespace_needs_a_narrow_key_and_is_checked() {
     // Nothing listens there, and no token is verified.
     let issuer = r#"{name="k8s", kind="kubernetes", url="https://127.0.0.1:1"}"#;

@@ -33,7 +33,6 @@ async fn work_without_pi(machine: &Machine, public: &str, daemon: &str) -> Strin
 
 /// A setup that asks Pi about every registry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn public_pulls_login_and_logout_work_without_pi() {
     if pi_test_report::lacks(&["podman"]) {
         return;
@@ -67,7 +66,6 @@ async fn public_pulls_login_and_logout_work_without_pi() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_later_region_is_not_asked_after_not_found_or_denied() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("fallback");
@@ -85,7 +83,6 @@ async fn a_later_region_is_not_asked_after_not_found_or_denied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn only_a_valid_token_of_a_later_region_replaces_an_expired_one() {
     const REPLACED: &str = "Warning: the token for renewed.test in secret regcred has expired in region \
                             us-central1, so the login is from region eu-west1\n";
@@ -125,7 +122,6 @@ async fn only_a_valid_token_of_a_later_region_replaces_an_expired_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn pulls_follow_a_later_regions_rotation_and_no_other_difference() {
     const MISSED: &str = "Warning: the login for r.test in secret regcred has missed a rotation in region \
                           us-central1, so the login is from region eu-west1\n";
@@ -169,7 +165,6 @@ async fn pulls_follow_a_later_regions_rotation_and_no_other_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn only_a_fault_of_the_first_region_leads_to_the_second_regions_password() {
     let mut cluster =
         TestCluster::start("paused", |spec| (spec.nodes, spec.gateways) = (3, 1)).await.unwrap();
@@ -221,7 +216,6 @@ async fn only_a_fault_of_the_first_region_leads_to_the_second_regions_password()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
     let secret = password("always");
     let registry = Registry::start(&[(USER, &secret)]).await.unwrap();
@@ -286,7 +280,6 @@ async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn only_a_lookup_passes_over_an_unknown_region() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("removed");

@@ -79,7 +79,6 @@ fn assert_survives(prepare: &str, blocks: &[String], failing: &str, is_done: &st
 }
 
 #[test]
-#[ignore = "slow"]
 fn updating_an_old_copy_of_keys_survives_failed_commands() {
     assert_survives(
         "echo own >keys/user.key; cp -a keys ~/copy; rotate seal-key add activate retire
@@ -92,7 +91,6 @@ fn updating_an_old_copy_of_keys_survives_failed_commands() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn collecting_lost_keys_survives_failed_commands() {
     assert_survives(
         "rm -r keys hosts config",
@@ -103,7 +101,6 @@ fn collecting_lost_keys_survives_failed_commands() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn saving_the_key_of_a_node_survives_failed_commands() {
     assert_survives(
         "rm $node/seal.keys; pi-region seal key-file $node/seal.keys; cp $node/seal.keys ~/own
@@ -115,7 +112,6 @@ fn saving_the_key_of_a_node_survives_failed_commands() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn setting_data_aside_survives_failed_commands() {
     // `restored` stands for the new data. A later run must neither move it nor stop its node.
     assert_survives(

@@ -49,7 +49,7 @@ pub fn steps(page: &str) -> Vec<Step> {
                 continue;
             }
             ("sh" | "console", "skip") | ("text" | "json" | "toml" | "yaml" | "dockerfile", "") => continue,
-            _ => panic!("line {line}: unknown kind of block {:?}; see guides.rs", block.kind),
+            _ => panic!("line {line}: unknown kind of block {:?}; see reader.rs", block.kind),
         }
 
         let builds = |command: &str| BUILD_COMMANDS.iter().any(|start| command.starts_with(start));
