@@ -1,15 +1,16 @@
-//! Snapshots of exit code, stdout and stderr of common command lines and of every `--help` page.
+//! Snapshots of exit code, stdout and stderr of common command lines and of the `--help` pages.
 //!
 //! The snapshots are the goldenscripts in `tests/e2e/command_lines`. `UPDATE_GOLDENFILES=1`
 //! rewrites their results. Users' scripts depend on them, so read the diff, and list every
 //! incompatible change in `CHANGELOG.md`.
 //!
 //! `> LINE` runs a line in `sh`. Its directory is the script's own `$HOME`, with a copy of `files/`
-//! and a configuration for the admin of `$TENANT` on a running cluster. Two tags can precede `>`:
+//! and a configuration for the admin of `$TENANT` on a running cluster. Three tags can precede `>`:
 //!
 //! - `[retry]` repeats the line until it succeeds. Warnings of slow nodes, disks or links are
 //!   left out.
 //! - `[help]` runs a program and all of its subcommands with `--help`.
+//! - `[outline]` does the same, but records only what `docs/reference/cli.md` lacks of each page.
 
 mod help;
 
@@ -124,6 +125,7 @@ impl goldenscript::Runner for Script<'_> {
             [] => shell.execute(&line.name),
             ["retry"] => execute_until_success(shell, &line.name),
             ["help"] => return Ok(help::all_pages(shell, &line.name)),
+            ["outline"] => return Ok(help::outlines(shell, &line.name)),
             _ => return Err(format!("unknown tags {tags:?}").into()),
         };
 
