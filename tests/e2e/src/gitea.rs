@@ -225,7 +225,7 @@ fn write_files(dir: &Path, address: &str) -> Result<()> {
     let identity = "pi://gitea/gateway/gitea".parse()?;
     pki::issue(&ca, &identity, &[host.to_owned()], pki::Validity::days(now, 1))?.write(dir, "server")?;
 
-    // Each call of the API hashes a password, so the hash is a cheap one. The API's pages are so
+    // Each call of the API hashes a password, so the hash has one iteration. The API's pages are so
     // short that a few tokens fill several.
     let at = dir.display();
     let config = format!(
@@ -244,7 +244,7 @@ SQLITE_JOURNAL_MODE = WAL
 SQLITE_TIMEOUT = 60000
 [security]
 INSTALL_LOCK = true
-PASSWORD_HASH_ALGO = pbkdf2_v1
+PASSWORD_HASH_ALGO = pbkdf2$1$50
 [api]
 DEFAULT_PAGING_NUM = 2
 [cron.update_checker]

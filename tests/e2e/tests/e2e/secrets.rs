@@ -10,6 +10,7 @@ mod history;
 mod limits;
 mod lockout;
 mod manifests;
+mod phrases;
 mod precheck;
 mod program;
 mod rotate;

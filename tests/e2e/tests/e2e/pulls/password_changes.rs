@@ -16,10 +16,11 @@ use pi_e2e::files::read;
 use pi_e2e::kubelet::{Fixture, events};
 use pi_e2e::{Exit, Pi, Registry, canary, request, shared, tenant};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const TOKEN_LIFE: Duration = Duration::from_secs(20);
-const RENEWED_FOR: Duration = Duration::from_secs(60);
+/// The job renews a token after half its life, so these renewals outlast the first token.
+const RENEWALS: usize = 3;
 /// The pause between two runs of the job, and between two pulls.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -147,8 +148,7 @@ async fn renew_tokens(fixture: &Fixture) {
 
     let mut runs = 0;
     let renewals = async {
-        let end = Instant::now() + RENEWED_FOR;
-        while Instant::now() < end {
+        while runs < RENEWALS {
             cloud.issue(TOKEN_LIFE);
             let ran = cloud.run_job(&fixture.pi).await;
             assert!(ran.status.success(), "{ran:?}");
@@ -157,8 +157,7 @@ async fn renew_tokens(fixture: &Fixture) {
         }
     };
     let pulls = pull_during(fixture, "cloud", renewals).await;
-    println!("{runs} renewals, {pulls} pulls");
-    assert!((3..=7).contains(&runs) && pulls >= 6, "{runs} renewals, {pulls} pulls");
+    assert!(pulls > RENEWALS, "{pulls} pulls");
     let expired = fixture.registry.get("/v2/", Some((&first.user, &first.password))).await.unwrap();
     assert_eq!(expired.status, StatusCode::UNAUTHORIZED);
 
@@ -167,7 +166,7 @@ async fn renew_tokens(fixture: &Fixture) {
     assert_eq!(Exit::from(cloud.run_job(&fixture.pi).await.status), Exit::Error);
     fs::remove_file(cloud.dir.path().join("answer")).unwrap();
     assert_eq!(Exit::from(cloud.run_job(&fixture.pi).await.status), Exit::Error);
-    assert_eq!(readers(fixture, "cloud").await["generation"], runs + 1);
+    assert_eq!(readers(fixture, "cloud").await["generation"], RENEWALS + 1);
 }
 
 async fn mistype_a_password(fixture: &Fixture) {

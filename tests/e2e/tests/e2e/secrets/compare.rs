@@ -8,6 +8,9 @@ use pi_e2e::{EU, Exit, Pi, TestCluster, US, assert_has};
 use pi_test_support::preload;
 use serde_json::{Value, json};
 
+use super::phrases::WARNING;
+
+const LEFT_OUT: &str = "left out";
 const LOGIN: &str = "--docker-server=127.0.0.1:1 --docker-username=bob --docker-password";
 
 /// Two regions that both have the secret `db`. The context names [`US`].
@@ -65,15 +68,9 @@ async fn equal_logins_have_equal_letters() {
     let options = format!("--tenant=acme --role=read,access --namespaces=dev --output={}", file.display());
     pi.line(&format!("credential create limited {options}"), Exit::Success).await;
     let compare = "secret compare --registry=127.0.0.1:1";
-    assert_eq!(
-        Pi::with_config(file)
-            .line(compare, Exit::Success)
-            .await
-            .matches("limited to the namespaces dev")
-            .count(),
-        1
-    );
-    assert!(!pi.line(compare, Exit::Differs).await.contains("Warning"));
+    let limited = Pi::with_config(file).line(compare, Exit::Success).await;
+    assert_eq!([WARNING, "limited to the namespaces dev"].map(|it| limited.matches(it).count()), [1, 1]);
+    assert!(!pi.line(compare, Exit::Differs).await.contains(WARNING));
 
     pi.line("secret delete db", Exit::Success).await;
     assert_eq!(letters(&pi, "db", Exit::Differs).await, "A-");
@@ -93,13 +90,13 @@ async fn a_rollback_names_the_regions_in_which_the_secret_is_still_deleted() {
         let rollback = format!("--user={user} secret rollback db");
         let in_eu = format!("{rollback} -n default -r {EU}");
         let printed = pi.line(&rollback, Exit::Success).await;
-        assert!(printed.contains(&format!("left out {EU}")) && printed.contains(&in_eu), "{printed}");
+        assert!(printed.contains(&format!("{LEFT_OUT} {EU}")) && printed.contains(&in_eu), "{printed}");
         assert!(pi.line(&in_eu, Exit::Success).await.contains("restored"));
     }
 
     pi.line(&format!("secret create only-us {LOGIN}=hidden-0"), Exit::Success).await;
     pi.line("secret delete only-us", Exit::Success).await;
-    assert!(!pi.line("secret rollback only-us", Exit::Success).await.contains("left out"));
+    assert!(!pi.line("secret rollback only-us", Exit::Success).await.contains(LEFT_OUT));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,8 +110,8 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
         ("secret delete --all --dry-run", Exit::Success),
         ("secret verify db", Exit::Error),
     ] {
-        assert_advice(&pi, line, code, &format!("left out {EU}")).await;
-        assert!(!pi.line(&format!("{line} -r {US}"), code).await.contains("left out"));
+        assert_advice(&pi, line, code, &format!("{LEFT_OUT} {EU}")).await;
+        assert!(!pi.line(&format!("{line} -r {US}"), code).await.contains(LEFT_OUT));
     }
 
     let key = cluster.dir().join("writer.yaml");
@@ -124,7 +121,7 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
     )
     .await;
     pi.line(&format!("config set-credentials writer --from-file={}", key.display()), Exit::Success).await;
-    assert_advice(&pi, &format!("{update} --user=writer"), Exit::Success, &format!("left out {EU}")).await;
+    assert_advice(&pi, &format!("{update} --user=writer"), Exit::Success, &format!("{LEFT_OUT} {EU}")).await;
 
     // With this timeout, a command that waited for the region would outlast the test.
     cluster.stop(Role::Region, EU, 1).await.unwrap();

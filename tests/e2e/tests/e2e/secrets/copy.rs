@@ -1,9 +1,9 @@
 //! `pi secret copy`, and how `pi secret compare` shows what it leaves.
 
-use pi_e2e::{EU, Exit, Pi, US, assert_has};
+use pi_e2e::{EU, Exit, Pi, TestCluster, US, assert_has};
 use serde_json::{Value, json};
 
-use super::team::{Team, payload, user};
+use super::team::{Team, payload};
 
 const TO_EU: &str = "secret copy --from us-central1 -r eu-west1";
 const TO_US: &str = "secret copy --from eu-west1 -r us-central1";
@@ -111,7 +111,7 @@ async fn a_deletion_is_shown_and_neither_followed_nor_undone_unasked() {
         Vec::from_iter(deleted.map(|row| (&row["name"], &row["region"]))),
         [(&json!("db"), &json!(EU))]
     );
-    let accessor = user(&team.cluster, "accessor", "access").await;
+    let accessor = team.user("accessor", "access").await;
     assert_has(&accessor.line("secret compare db -n default", Exit::Differs).await, &["<deleted>"]);
     assert_has(&accessor.line("secret compare fresh -n default", Exit::Differs).await, &["<missing>"]);
 
@@ -145,8 +145,8 @@ async fn a_wrong_name_stops_no_other_secret_and_a_guessed_target_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_copies_the_quotas_with_the_credentials_on_request() {
-    let team = Team::start("copy-quotas").await;
-    let operator = &team.admin;
+    let cluster = TestCluster::start("copy-quotas", |spec| spec.nodes = 1).await.unwrap();
+    let operator = Pi::configured(cluster.dir()).patient();
     for tenant in ["acme", "shop"] {
         operator.line(&format!("cluster set-quota {tenant} --secrets 30 -r {US}"), Exit::Success).await;
     }

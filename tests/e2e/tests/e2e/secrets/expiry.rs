@@ -42,7 +42,7 @@ async fn a_date_follows_its_password_and_is_listed_when_it_is_near() {
         let past = r#"sed 's/2200-/2020-/' | pi secret create past -n old --from-file=-"#;
         run(shell, &format!("pi secret get later -n other --reveal | {past}"), Exit::Success);
         let served = shell.execute("echo r.test | PI_NAMESPACE=old docker-credential-pi get");
-        assert!(served.out.contains("first") && !served.err.contains("expired"), "{served:#?}");
+        assert!(served.out.contains("first") && served.err.is_empty(), "{served:#?}");
 
         let list = |options: &str| shell.execute(&format!("pi {options}")).succeeded();
         assert_eq!(list("secret list -A --expires-within 14d -o name"), "secret/soon\nsecret/past\n");

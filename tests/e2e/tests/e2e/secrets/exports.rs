@@ -3,6 +3,8 @@
 use pi_e2e::shell::{Shell, with_cluster};
 use pi_e2e::{CommandOutput, EU, Exit, US, assert_has};
 
+use super::phrases::WARNING;
+
 /// Ends with the option for the password.
 const LOGIN: &str = "--docker-server=127.0.0.1:1 --docker-username=bob --docker-password";
 /// Ends with the image's tag. No machine has this label, so nothing is pulled.
@@ -39,7 +41,7 @@ fn passwords(shell: &Shell) -> [String; 2] {
 #[track_caller]
 fn assert_quiet(ran: &CommandOutput, lines: usize) {
     ran.succeeded();
-    assert!(ran.out.lines().count() == lines && !ran.err.contains("warning"), "{ran:#?}");
+    assert!(ran.out.lines().count() == lines && !ran.err.contains(WARNING), "{ran:#?}");
 }
 
 #[tokio::test]

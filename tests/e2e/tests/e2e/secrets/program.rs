@@ -153,5 +153,5 @@ async fn a_tenant_sees_the_versions_of_the_gateway_and_all_regions() {
             "pi {own}\ngateway {own}\nregion {EU} {own}\nregion {US} {own}\nAll versions are compatible.\n"
         )
     );
-    assert!(!ran.err.contains("note:"), "{ran:?}");
+    assert_eq!(ran.err, "");
 }

@@ -3,16 +3,35 @@
 
 use pi_dev::Role;
 use pi_e2e::files::write_in;
-use pi_e2e::{EU, Exit, Pi, Registry, TestCluster, assert_has};
+use pi_e2e::{EU, Exit, Pi, Registry, Shared, TestCluster, assert_has, shared, tenant};
 use serde_json::{Value, json};
+
+use super::phrases::WARNING;
 
 const SERVER: &str = "--docker-server=127.0.0.1:1";
 const ROTATE: &str = "secret rotate db --docker-server=127.0.0.1:1 --docker-password=new-pw";
+const UNTESTED: &str = "the new password is untested";
+/// The advice to run a rotation again.
+const REPEAT: &str = "repeat";
 
-/// Two regions. Only `us-central1` has `db`, and both have `pull` with the same login.
-async fn start(name: &str, server: &str) -> (TestCluster, Pi) {
+/// A new tenant of the shared cluster, with the secrets of [`store_old_login`].
+async fn start(server: &str) -> (Shared, Pi) {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("rotate")).await.unwrap();
+    store_old_login(&pi, server).await;
+    (cluster, pi)
+}
+
+/// Like [`start`], for a test that stops a region or acts as its operator.
+async fn start_own(name: &str) -> (TestCluster, Pi) {
     let cluster = TestCluster::start(name, |spec| spec.nodes = 1).await.unwrap();
     let pi = Pi::configured(cluster.dir());
+    store_old_login(&pi, SERVER).await;
+    (cluster, pi)
+}
+
+/// Only `us-central1` gets `db`, and both regions get `pull` with the same login.
+async fn store_old_login(pi: &Pi, server: &str) {
     for place in ["db", "pull -n shop --all-regions"] {
         pi.line(
             &format!("secret create {place} {server} --docker-username=bob --docker-password=old-pw"),
@@ -20,7 +39,6 @@ async fn start(name: &str, server: &str) -> (TestCluster, Pi) {
         )
         .await;
     }
-    (cluster, pi)
 }
 
 async fn password(pi: &Pi, place: &str) -> String {
@@ -45,7 +63,7 @@ async fn undo(pi: &Pi, printed: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_failed_region_a_second_run_finishes_and_the_printed_commands_undo_both() {
-    let (mut cluster, pi) = start("rotate-outage", SERVER).await;
+    let (mut cluster, pi) = start_own("rotate-outage").await;
     cluster.stop(Role::Region, EU, 1).await.unwrap();
     let first = pi.line(ROTATE, Exit::Partial).await;
     assert!(first.contains("do not revoke the old password"), "{first}");
@@ -75,7 +93,7 @@ async fn after_a_failed_region_a_second_run_finishes_and_the_printed_commands_un
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_role_changes_nothing_and_hidden_namespaces_get_a_warning() {
-    let (cluster, pi) = start("rotate-roles", SERVER).await;
+    let (cluster, pi) = start_own("rotate-roles").await;
     let user = async |name: &str, options: &str| {
         let file = cluster.dir().join(format!("{name}.yaml"));
         pi.line(
@@ -92,7 +110,7 @@ async fn a_missing_role_changes_nothing_and_hidden_namespaces_get_a_warning() {
     }
     let regional = user("e", "--role=read,access,write -r us-central1").await;
     let refused = regional.line(ROTATE, Exit::Error).await;
-    assert!(refused.contains("repeat the command with -r us-central1"), "{refused}");
+    assert!(refused.contains(&format!("{REPEAT} the command with -r us-central1")), "{refused}");
     regional.line(&format!("{ROTATE} -r us-central1 --dry-run"), Exit::Success).await;
     assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
 
@@ -108,14 +126,14 @@ async fn a_missing_role_changes_nothing_and_hidden_namespaces_get_a_warning() {
         );
     }
     assert_eq!(passwords(&pi).await, ["new-pw", "old-pw", "old-pw"]);
-    assert!(!pi.line("secret outdated db", Exit::Differs).await.contains("Warning"));
+    assert!(!pi.line("secret outdated db", Exit::Differs).await.contains(WARNING));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_password_replaces_nothing_and_a_personal_login_stays_personal() {
     let registry = Registry::start(&[("bob", "new-pw")]).await.unwrap();
     let server = format!("--docker-server={}", registry.address());
-    let (_cluster, pi) = start("rotate-verify", &server).await;
+    let (_cluster, pi) = start(&server).await;
     let personal = format!("--annotation=secrets.pi/personal-logins={}", registry.address());
     pi.line(&format!("secret update pull -n shop {personal}"), Exit::Success).await;
 
@@ -139,7 +157,7 @@ async fn a_refused_password_replaces_nothing_and_a_personal_login_stays_personal
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_label_does_not_make_a_login_the_later_one() {
-    let (_cluster, pi) = start("rotate-label", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
     pi.line(&format!("{ROTATE} -r us-central1"), Exit::Success).await;
 
     pi.line(&format!("label secret pull team=web -n shop -r {EU}"), Exit::Success).await;
@@ -159,7 +177,7 @@ async fn a_label_does_not_make_a_login_the_later_one() {
 async fn a_real_registry_that_refuses_only_the_new_password_stops_a_rotation() {
     let mut registry = Registry::start(&[("bob", "old-pw")]).await.unwrap();
     let server = format!("--docker-server={}", registry.address());
-    let (_cluster, pi) = start("rotate-typo", &server).await;
+    let (_cluster, pi) = start(&server).await;
     let ca = format!("--registry-ca={}", registry.ca().display());
     let rotate = |rest: &str| format!("secret rotate db {server} {ca} --docker-password={rest}");
 
@@ -175,16 +193,16 @@ async fn a_real_registry_that_refuses_only_the_new_password_stops_a_rotation() {
 
     registry.set_password("bob", "fourth-pw").unwrap();
     let accepted = pi.line(&rotate("fourth-pw"), Exit::Success).await;
-    assert!(!accepted.contains("untested"), "{accepted}");
+    assert!(!accepted.contains(UNTESTED), "{accepted}");
 
     registry.stop();
-    assert!(pi.line(&rotate("fifth-pw"), Exit::Success).await.contains("the new password is untested"));
+    assert!(pi.line(&rotate("fifth-pw"), Exit::Success).await.contains(UNTESTED));
     assert_eq!(passwords(&pi).await, ["fifth-pw"; 3]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_that_keeps_the_old_password_gives_exit_code_7_and_other_users_are_only_counted() {
-    let (_cluster, pi) = start("rotate-left", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
     let mirror = "--docker-server=mirror.test --docker-username=bob --docker-password=old-pw";
     pi.line(&format!("secret create mirror {mirror}"), Exit::Success).await;
     let other = "--docker-username=eve --docker-password=her-pw";
@@ -214,7 +232,8 @@ async fn a_login_that_keeps_the_old_password_gives_exit_code_7_and_other_users_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_rotation_finds_the_old_password_wherever_the_first_one_did() {
-    let (cluster, pi) = start("rotate-repeated", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
+    let dir = tempfile::tempdir().unwrap();
     pi.line(ROTATE, Exit::Success).await;
     pi.line("secret update db --purge", Exit::Success).await;
 
@@ -224,7 +243,7 @@ async fn a_repeated_rotation_finds_the_old_password_wherever_the_first_one_did()
         json!({"127.0.0.1:1": {"username": "bob", "password": "new-pw", "identitytoken": "old-pw"}}),
         json!({"127.0.0.1:1": {"username": "old-pw", "password": "x-oauth-basic"}}),
     ] {
-        let file = write_in(cluster.dir(), "left.json", json!({"auths": auths}).to_string());
+        let file = write_in(dir.path(), "left.json", json!({"auths": auths}).to_string());
         pi.line(&format!("secret create left -r {EU} --from-file={file}"), Exit::Success).await;
         assert!(pi.line(ROTATE, Exit::Differs).await.contains("   old password"), "{auths}");
         pi.line(&format!("secret delete left -r {EU}"), Exit::Success).await;
@@ -234,7 +253,7 @@ async fn a_repeated_rotation_finds_the_old_password_wherever_the_first_one_did()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_rotation_gives_the_new_password_to_no_login_that_was_stored_later() {
-    let (_cluster, pi) = start("rotate-later", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
     pi.line(&format!("{ROTATE} -r us-central1"), Exit::Success).await;
     let stolen = format!("{SERVER} --docker-username=bob --docker-password=old-pw");
     pi.line(&format!("secret create planted {stolen}"), Exit::Success).await;
@@ -246,7 +265,7 @@ async fn a_repeated_rotation_gives_the_new_password_to_no_login_that_was_stored_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_rotation_trusts_no_earlier_login_that_only_one_region_remembers() {
-    let (_cluster, pi) = start("rotate-disagree", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
     let login = |password: &str| format!("{SERVER} --docker-username=bob --docker-password={password}");
     for line in [
         format!("secret create db -r {EU} {}", login("guessed-pw")),
@@ -266,7 +285,7 @@ async fn a_repeated_rotation_trusts_no_earlier_login_that_only_one_region_rememb
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_rotation_does_not_take_the_own_login_of_a_missed_region_for_the_old_one() {
-    let (_cluster, pi) = start("rotate-own-login", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
     let own = format!("secret create db -r {EU} {SERVER} --docker-username=bob --docker-password=own-pw");
     pi.line(&own, Exit::Success).await;
     pi.line(&format!("{ROTATE} -r us-central1"), Exit::Success).await;
@@ -277,7 +296,7 @@ async fn a_repeated_rotation_does_not_take_the_own_login_of_a_missed_region_for_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_after_an_update_of_the_named_secret_only_reports_the_others() {
-    let (_cluster, pi) = start("rotate-updated", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
     pi.line(&format!("secret update db {SERVER} --docker-password=new-pw"), Exit::Success).await;
 
     pi.line(ROTATE, Exit::Differs).await;
@@ -286,7 +305,7 @@ async fn a_rotation_after_an_update_of_the_named_secret_only_reports_the_others(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_to_a_replaced_login_changes_nothing_without_force() {
-    let (_cluster, pi) = start("rotate-replaced", SERVER).await;
+    let (_cluster, pi) = start(SERVER).await;
     pi.line(ROTATE, Exit::Success).await;
     // This secret has never had the old password, so its region would accept that.
     let login = format!("{SERVER} --docker-username=bob --docker-password=new-pw");
@@ -296,7 +315,7 @@ async fn a_rotation_to_a_replaced_login_changes_nothing_without_force() {
         let back = format!("secret rotate {named} {SERVER} --docker-password=old-pw");
         let refused = pi.line(&back, Exit::Error).await;
         assert_has(&refused, &["shop: secret/pull", "Nothing was changed", "add --force"]);
-        assert!(!refused.contains("repeat"), "{refused}");
+        assert!(!refused.contains(REPEAT), "{refused}");
         assert_eq!(passwords(&pi).await, ["new-pw"; 3]);
         assert_eq!(password(&pi, "added").await, "new-pw");
     }
@@ -307,7 +326,7 @@ async fn a_rotation_to_a_replaced_login_changes_nothing_without_force() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_names_its_tenant_and_the_command_that_finds_the_others() {
-    let (mut cluster, pi) = start("rotate-tenants", SERVER).await;
+    let (mut cluster, pi) = start_own("rotate-tenants").await;
     let file = cluster.dir().join("pay.yaml");
     let create = format!("credential create lead --tenant=pay --role=admin --output={}", file.display());
     pi.line(&create, Exit::Success).await;

@@ -1,16 +1,21 @@
-//! A tenant with two regions, an admin and a pipeline, for the tests of what protects a stored
-//! login.
+//! A tenant of the shared cluster with an admin and a pipeline, for the tests of what protects a
+//! stored login.
 
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pi_e2e::{EU, Exit, Pi, TestCluster, US};
+use pi_e2e::files::write_in;
+use pi_e2e::{EU, Exit, Pi, Shared, US, shared, tenant};
 use pi_types::docker_config::Keyring;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 pub struct Team {
-    pub cluster: TestCluster,
+    cluster: Shared,
+    tenant: String,
+    /// Holds the files of [`Team::save`].
+    pub dir: TempDir,
     pub admin: Pi,
     /// It has only the role `write`.
     pub pipeline: Pi,
@@ -18,17 +23,27 @@ pub struct Team {
 
 impl Team {
     pub async fn start(name: &str) -> Team {
-        let cluster = TestCluster::start(name, |spec| spec.nodes = 1).await.unwrap();
-        let admin = Pi::configured(cluster.dir()).patient();
-        let pipeline = user(&cluster, "pipeline", "write").await;
-        Team { cluster, admin, pipeline }
+        let (cluster, tenant, dir) = (shared().await.unwrap(), tenant(name), TempDir::new().unwrap());
+        let admin = Pi::of(&cluster, &tenant).await.unwrap().patient();
+        let pipeline = Pi::with_config(dir.path().join("pipeline.yaml")).patient();
+
+        let team = Team { cluster, tenant, dir, admin, pipeline };
+        team.user("pipeline", "write").await;
+        team
+    }
+
+    /// Creates a credential in both regions and its file `NAME.yaml`. Returns its holder's `pi`.
+    pub async fn user(&self, name: &str, roles: &str) -> Pi {
+        let file = self.dir.path().join(format!("{name}.yaml"));
+        let options = format!("--tenant={} --role={roles} --output={}", self.tenant, file.display());
+        let operator = Pi::configured(self.cluster.dir()).patient();
+        operator.line(&format!("credential create {name} {options}"), Exit::Success).await;
+        Pi::with_config(file).patient()
     }
 
     /// Saves a file, and returns its path.
     pub fn save(&self, name: &str, content: impl ToString) -> String {
-        let path = self.cluster.dir().join(name);
-        std::fs::write(&path, content.to_string()).unwrap();
-        path.display().to_string()
+        write_in(self.dir.path(), name, content.to_string())
     }
 
     /// Creates the secret `db` in both regions.
@@ -57,14 +72,6 @@ impl Team {
     pub async fn metadata(&self) -> Value {
         self.admin.json(&["secret", "get", "db"]).await["metadata"].take()
     }
-}
-
-/// Creates a credential of the tenant in both regions, and returns its holder's `pi`.
-pub async fn user(cluster: &TestCluster, name: &str, roles: &str) -> Pi {
-    let file = cluster.dir().join(format!("{name}.yaml"));
-    let create = format!("credential create {name} --tenant=acme --role={roles} --output={}", file.display());
-    Pi::configured(cluster.dir()).patient().line(&create, Exit::Success).await;
-    Pi::with_config(file).patient()
 }
 
 /// A payload in which the user `bob` has these passwords, by registry.

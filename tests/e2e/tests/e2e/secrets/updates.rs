@@ -12,7 +12,7 @@ const UPDATE: &str = "secret update db --all-regions";
 async fn with_docker(team: &Team, pi: &Pi, logins: &Value, line: &str, code: Exit) -> String {
     team.save("config.json", logins);
     let mut command = pi.command(&Vec::from_iter(line.split(' '))).unwrap();
-    command.env("DOCKER_CONFIG", team.cluster.dir());
+    command.env("DOCKER_CONFIG", team.dir.path());
     let ran = output_of(command).await.unwrap();
     assert_eq!(ran.code, code, "{ran:#?}");
     ran.printed()

@@ -11,9 +11,12 @@ use pi_test_support::http::{Answer, Request, Server};
 use pi_test_support::proxy::closed_address;
 use tempfile::NamedTempFile;
 
+use super::phrases::{CHECK_ADDRESS, CHECK_LOGIN, INCOMPLETE, REJECTED};
+
 const RIGHT: &str = "Right-Password";
 const NOT_TESTED: &str = "the login was not tested";
 const NO_PULL: &str = "note: no pull was tested";
+const NAME_A_TAG: &str = "To test a pull, name a tag";
 
 /// A tenant's `pi`, which trusts the registries that [`Self::registry`] starts.
 struct Tester {
@@ -134,11 +137,14 @@ async fn an_open_root_is_offered_the_login_and_its_refusal_fails_the_test() {
         for option in ["--verify", "--verify-image=HOST/public:1"] {
             let registry = tester.registry(answer).await;
             let refused = tester.test(&registry, "mistyped", option, Exit::Error).await;
-            assert_has(&refused, &["the registry rejects the login", "a token's scopes"]);
+            assert_has(
+                &refused,
+                &[&format!("the registry {REJECTED} the login"), CHECK_LOGIN, "a token's scopes"],
+            );
             assert_eq!(got_password(&registry), expected, "row {row}, {option}");
 
             let untested = tester.test(&registry, RIGHT, option, Exit::Error).await;
-            assert!(untested.contains(NOT_TESTED) && !untested.contains("require"), "row {row}: {untested}");
+            assert!(untested.contains(NOT_TESTED) && !untested.contains(INCOMPLETE), "row {row}: {untested}");
         }
     }
 }
@@ -294,7 +300,7 @@ async fn a_login_that_was_never_sent_is_not_blamed() {
         for option in ["--verify", "--verify-image=HOST/app:1"] {
             let printed = tester.test(&registry, RIGHT, option, Exit::Error).await;
             assert_has(&printed, &["the login was not sent", cause]);
-            assert!(!printed.contains("rejects") && !printed.contains("username"), "{printed}");
+            assert!(!printed.contains(REJECTED) && !printed.contains(CHECK_LOGIN), "{printed}");
         }
         assert!(got_password(&registry).is_empty());
     }
@@ -319,7 +325,7 @@ async fn a_400_in_answer_to_a_login_points_to_the_login() {
         for option in ["--verify", "--verify-image=HOST/app:1"] {
             let printed = tester.test(&registry, RIGHT, &format!("{option}{more}"), Exit::Error).await;
             assert_has(&printed, &["400 Bad Request", "the password is complete", "AWS region"]);
-            assert!(!printed.contains("address"), "{printed}");
+            assert!(!printed.contains(CHECK_ADDRESS), "{printed}");
         }
     }
 }
@@ -333,7 +339,7 @@ async fn a_400_for_an_image_is_not_blamed_on_a_login_that_the_root_has_not_refus
     });
     let printed = tester.test(&open_root.await, RIGHT, "--verify-image=HOST/app:1", Exit::Error).await;
     assert_has(&printed, &["400 Bad Request", "refused the request for"]);
-    assert!(!printed.contains("rejects the login"), "{printed}");
+    assert!(!printed.contains(REJECTED), "{printed}");
 
     // A token server's 400 does not show whether it refuses the login or the repository.
     let with_tokens = tester.registry(|own, request| match request.path.starts_with("/token") {
@@ -357,11 +363,11 @@ async fn a_refused_list_of_tags_asks_for_a_tag() {
         let registry = registry.await;
 
         let refused = tester.test(&registry, RIGHT, "--verify-image=HOST/app", Exit::Error).await;
-        assert_has(&refused, &["To test a pull, name a tag"]);
+        assert_has(&refused, &[NAME_A_TAG]);
         tester.test(&registry, RIGHT, "--verify-image=HOST/app:1", Exit::Success).await;
 
         let mistyped = tester.test(&registry, "mistyped", "--verify-image=HOST/app:1", Exit::Error).await;
-        assert!(!mistyped.contains("name a tag"), "{mistyped}");
+        assert!(!mistyped.contains(NAME_A_TAG), "{mistyped}");
     }
 }
 

@@ -5,9 +5,13 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use pi_dev::Role;
 use pi_e2e::command::with_input;
 use pi_e2e::monitoring::scrape;
-use pi_e2e::{Exit, Pi, Registry, TestCluster, US, canary, eventually, one_region, shared, tenant};
+use pi_e2e::{
+    Exit, Pi, Registry, TestCluster, US, assert_has, canary, eventually, one_region, shared, tenant,
+};
 use pi_test_support::http::{Answer, Request, Server};
 use serde_json::{Value, json};
+
+use super::phrases::{CHECK_ADDRESS, CHECK_LOGIN, INCOMPLETE, REJECTED};
 
 async fn store(pi: &Pi, name: &str, entries: &[(&str, &str)]) {
     let entries = entries
@@ -171,7 +175,10 @@ async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named
 
     let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
     with_input(pi.command(&["secret", "create", "token", "--from-file=-"]).unwrap(), &token).await;
-    assert!(secret("verify token".to_owned(), Exit::Error).await.contains("the login was not tested"));
+    assert_has(
+        &secret("verify token".to_owned(), Exit::Error).await,
+        &["the login was not tested", INCOMPLETE],
+    );
 }
 
 /// Answers as a registry whose only login is `bob:right`, and whose only image is private.
@@ -215,12 +222,12 @@ async fn a_refused_image_is_not_blamed_on_the_address_or_the_password() {
                 printed.contains(&format!(": {status} ")) && printed.contains("refused the request for"),
                 "{printed}"
             );
-            assert!(!printed.contains("address") && !printed.contains("username"), "{printed}");
+            assert!(!printed.contains(CHECK_ADDRESS) && !printed.contains(CHECK_LOGIN), "{printed}");
         }
     }
 
     let printed = fails(format!("verify db --image={other}/app:1")).await;
-    assert!(printed.contains("does not appear to be a container registry"), "{printed}");
+    assert_has(&printed, &["does not appear to be a container registry", CHECK_ADDRESS]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -305,7 +312,7 @@ async fn a_registry_whose_only_challenge_is_on_another_server_does_not_reject_th
     let printed = pi
         .line(&format!("secret verify db --insecure-registries={old} --image={old}/app:1"), Exit::Error)
         .await;
-    assert!(printed.contains("redirects to another server") && !printed.contains("rejects"), "{printed}");
+    assert!(printed.contains("redirects to another server") && !printed.contains(REJECTED), "{printed}");
 }
 
 /// A registry JWT with a fake signature that expires in `seconds`.
@@ -375,6 +382,6 @@ async fn an_identity_token_is_reported_as_untested_and_not_as_rejected() {
         [(verify.clone(), Exit::Success), (format!("{verify} --image={address}/app"), Exit::Error)]
     {
         let printed = pi.line(&line, code).await;
-        assert!(printed.contains("not tested") && !printed.contains("rejects"), "{printed}");
+        assert!(printed.contains("not tested") && !printed.contains(REJECTED), "{printed}");
     }
 }
