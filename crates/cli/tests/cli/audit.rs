@@ -13,10 +13,11 @@ use pi_test_support::Exit;
 use tonic::{Code, Request, Response, Status};
 
 use crate::fake::{Fake, Reply};
-use crate::home::home_of;
+use crate::home::{WARNING, home_of};
 
 /// 2025-11-24T16:00:00Z.
 const TIME_MS: i64 = 1_764_000_000_000;
+const SEARCHED: &str = "searched the audit trails";
 
 #[tonic::async_trait]
 impl Audit for Fake {
@@ -146,7 +147,7 @@ fn each_gap_has_a_warning_and_only_a_missing_answer_fails() {
         );
         assert_eq!(region["rows"][0]["credential"], "builds", "{name}");
         assert!(ran.err.contains(message), "{name}: {}", ran.err);
-        assert_eq!(ran.err.contains("searched the audit trails"), complete_since.is_some(), "{name}");
+        assert_eq!(ran.err.contains(SEARCHED), complete_since.is_some(), "{name}");
     }
 }
 
@@ -160,7 +161,7 @@ fn a_search_of_the_tenant_names_secrets_and_warns_of_a_young_trail_only_if_it_co
         assert!(all.out.contains(text), "{text}: {}", all.out);
     }
     assert!(
-        all.err.contains("2 record(s) show the secret <unknown>") && !all.err.contains("warning"),
+        all.err.contains("2 record(s) show the secret <unknown>") && !all.err.contains(WARNING),
         "{}",
         all.err
     );
@@ -168,7 +169,7 @@ fn a_search_of_the_tenant_names_secrets_and_warns_of_a_young_trail_only_if_it_co
 
     let before_start = search(&["-A", "--until=2025-11-20"]).err;
     assert!(
-        before_start.contains("has no older ones") && !before_start.contains("searched"),
+        before_start.contains("has no older ones") && !before_start.contains(SEARCHED),
         "{before_start}"
     );
     let quiet = search(&["--credential=ci"]).err;

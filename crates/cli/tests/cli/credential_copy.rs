@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use pi_test_support::Exit;
 
 use crate::fake::Fake;
-use crate::home::{Home, client_of};
+use crate::home::{Home, WARNING, client_of};
 
 const COPY: &str = "credential copy --from us -r eu";
 
@@ -148,7 +148,7 @@ fn a_key_from_before_a_restore_is_replaced_by_following_the_refusal() {
 #[test]
 fn list_warns_once_of_up_to_ten_keys_that_differ_but_not_of_absent_ones() {
     let (home, _fake) = cluster();
-    assert!(!home.run("credential list").err.contains("Warning"));
+    assert!(!home.run("credential list").err.contains(WARNING));
 
     for (number, change) in ["disable", "set-roles --role read"].repeat(6).iter().enumerate() {
         succeed(&home, &format!("credential create c{number} --tenant acme --role admin"));
@@ -157,5 +157,5 @@ fn list_warns_once_of_up_to_ten_keys_that_differ_but_not_of_absent_ones() {
     let ran = home.run("credential list -o json");
     assert_eq!((ran.code, ran.json()["credentials"].as_array().unwrap().len()), (Exit::Success, 26));
     ran.reports("and 2 more");
-    assert_eq!(["Warning", "PIAK", "enable"].map(|word| ran.err.matches(word).count()), [1, 10, 0]);
+    assert_eq!([WARNING, "PIAK", "enable"].map(|word| ran.err.matches(word).count()), [1, 10, 0]);
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use pi_test_support::{CommandOutput, Exit};
 
 use crate::fake::Fake;
-use crate::home::{Home, client_of};
+use crate::home::{Home, WARNING, client_of};
 
 /// Starts `eu-west1` and `us-central1` and configures an operator context. The current context
 /// belongs to a tenant without permission to manage credentials.
@@ -287,9 +287,10 @@ fn a_new_tenant_is_reported() {
     let (home, _) = operator(&[]);
     let create = |tenant| home.pi(&["credential", "create", "ci", "--tenant", tenant, "--role=read"]).err;
 
-    assert!(create("acme").contains("note: tenant \"acme\" is new"));
-    assert!(!create("acme").contains("is new"));
-    assert!(create("zeta").contains("note: tenant \"zeta\" is new"));
+    for (tenant, is_new) in [("acme", true), ("acme", false), ("zeta", true)] {
+        let printed = create(tenant);
+        assert_eq!(printed.contains(&format!("note: tenant \"{tenant}\" is new")), is_new, "{printed}");
+    }
 }
 
 #[test]
@@ -491,7 +492,7 @@ fn a_file_that_a_key_is_redirected_to_becomes_private() {
     let (home, _) = operator(&[]);
     let mode_after = |line: &str, mode| {
         let ran = redirected(&home, line, "out.yaml", mode);
-        assert!(ran.code == Exit::Success && !ran.err.contains("Warning"), "{ran:?}");
+        assert!(ran.code == Exit::Success && !ran.err.contains(WARNING), "{ran:?}");
         std::fs::metadata(home.path("out.yaml")).unwrap().permissions().mode() & 0o777
     };
 

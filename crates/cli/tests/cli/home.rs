@@ -12,6 +12,9 @@ use tempfile::TempDir;
 
 use crate::fake::Fake;
 
+/// The start of every warning of `pi`.
+pub const WARNING: &str = "Warning: ";
+
 /// A home directory, and the variables that `pi` runs with.
 pub struct Home {
     pub directory: TempDir,

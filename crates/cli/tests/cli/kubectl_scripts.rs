@@ -80,11 +80,13 @@ fn a_name_with_its_type_means_the_same_as_the_name() {
 
 #[test]
 fn a_duration_in_expires_gets_a_note_with_its_result() {
+    const NOTE: &str = "note: the login expires in";
+
     let expiring = |time| create(&Home::new(), "db", &["--dry-run", "--expires", time]);
-    expiring("3m").reports("note: the login expires in 3 minutes, at 2");
+    expiring("3m").reports(&format!("{NOTE} 3 minutes, at 2"));
 
     let dated = expiring("2200-03-01 12:00:00 UTC");
-    assert!(dated.code == Exit::Success && !dated.err.contains("expires in"), "{dated:?}");
+    assert!(dated.code == Exit::Success && !dated.err.contains(NOTE), "{dated:?}");
 }
 
 /// Quadratic work would exceed the limit of CPU time, of which linear work needs a few percent.

@@ -12,7 +12,7 @@ use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use crate::fake::{Fake, Reply};
-use crate::home::{Home, home_of};
+use crate::home::{Home, WARNING, home_of};
 
 const COUNTED: &str =
     "5 earlier payload(s) of 3 secret(s) of 2 tenant(s), including the last copy of 1 deleted secret(s)";
@@ -209,7 +209,7 @@ fn a_backup_is_written_where_a_symbolic_link_points_if_that_place_exists() {
 fn an_outdated_backup_is_kept_with_exit_code_3_and_replaces_no_later_one() {
     let home = home_of(&Fake::start(&["us-central1", "alone"], &[]));
     let current = home.pi(&["cluster", "backup", "-r", "us-central1", "--output", "current"]);
-    assert!(current.code == Exit::Success && !current.err.contains("Warning"), "{current:?}");
+    assert!(current.code == Exit::Success && !current.err.contains(WARNING), "{current:?}");
 
     let later = start_of(&BackupHeader { revision: 7, ..header("pi", "alone", "new") });
     let file = home.file("out", &later, 0o600);

@@ -10,6 +10,7 @@ use crate::logins::{payload, rows, store, write};
 
 const NEW: &str = "r.test=bob:new-pw";
 const OLD: &str = "r.test=bob:old-pw";
+const NONE_FOUND: &str = "found no outdated login";
 const KUBECTL: &str = "`kubectl get secrets -A -o json --field-selector type!=helm.sh/release.v1`";
 
 /// The exit code, and the rows without their header.
@@ -38,7 +39,7 @@ fn the_logins_of_the_user_and_of_the_registry_are_listed_and_only_the_users_fail
     let home = two_regions();
     store(&home, "regcred", &[NEW, "q.test=dave:his-pw"]);
     store(&home, "current -n shop", &["https://r.test/v1/=bob:new-pw", "x.test=erin:unrelated-pw"]);
-    home.run("secret outdated regcred").prints("").reports("found no outdated login");
+    home.run("secret outdated regcred").prints("").reports(NONE_FOUND);
 
     store(&home, "carols -n dev", &["R.test/dev=carol:her-pw", "*.test=carol:her-pw"]);
     let mut expected =
@@ -97,7 +98,7 @@ fn a_region_that_is_down_fails_the_search() {
     let input = list(&[pull_secret("current", &payload(&[NEW]))]);
     for line in ["secret outdated regcred", "secret outdated regcred -f -"] {
         let ran = home.run_stdin(line, &input);
-        assert!(!ran.fails(Exit::Partial, "error: eu-west1: ").err.contains("found no"), "{ran:?}");
+        assert!(!ran.fails(Exit::Partial, "error: eu-west1: ").err.contains(NONE_FOUND), "{ran:?}");
     }
 }
 

@@ -10,12 +10,13 @@ use pi_test_support::{CommandOutput, Exit};
 use serde_json::json;
 
 use crate::fake::Fake;
-use crate::home::{Home, home_of, two_regions};
+use crate::home::{Home, WARNING, home_of, two_regions};
 use crate::logins::{logins, payload, rows, store, write};
 
 const ROTATE: &str = "secret rotate regcred --docker-server=r.test --docker-password-stdin";
 const OLD: &str = "r.test=bob:old-pw";
 const NEW: &str = "r.test=bob:new-pw";
+const KEEP_OLD: &str = "do not revoke the old password";
 
 #[track_caller]
 fn rotate(home: &Home, line: &str) -> CommandOutput {
@@ -107,7 +108,7 @@ fn while_a_region_is_down_the_named_secret_changes_only_if_its_old_login_is_reme
         store(&home, "pull", &[OLD]);
 
         let ran = home.run_stdin(ROTATE, "new-pw");
-        ran.reports("do not revoke the old password").reports("repeat this command").exits(Exit::Partial);
+        ran.reports(KEEP_OLD).reports("repeat this command").exits(Exit::Partial);
         assert_eq!([logins(&home, "pull"), logins(&home, "regcred")], [[NEW], [expected]]);
         assert_eq!(ran.err.contains("is changed last"), expected == OLD, "{ran:?}");
         assert_eq!(ran.err.matches("upgrade finalize -r us-central1`").count(), usize::from(is_unfinalized));
@@ -190,7 +191,7 @@ fn the_advice_for_a_row_changes_only_that_row() {
         others.iter().for_each(|place| store(&home, place, &OLDER));
 
         let ran = rotate(&home, &format!("{ROTATE}{option}"));
-        assert!(!ran.err.contains("do not revoke"), "{ran:?}");
+        assert!(!ran.err.contains(KEEP_OLD), "{ran:?}");
         let advice = ran.err.split('`').find_map(|quoted| quoted.strip_prefix("pi ")).unwrap().to_owned();
         rotate(&home, &values.iter().fold(advice, |line, (word, value)| line.replace(word, value)));
 
@@ -216,7 +217,7 @@ fn the_old_password_under_any_username_is_marked_and_stays() {
     ];
     for option in [" --dry-run", ""] {
         let ran = rotate_but_leave_some(&home, &format!("{ROTATE}{option}"));
-        ran.reports("Warning: do not revoke the old password")
+        ran.reports(&format!("{WARNING}{KEEP_OLD}"))
             .reports("other users for this registry are unchanged: 1");
         assert_eq!(rows(&ran)[2..], expected);
         assert!(!format!("{ran:?}").contains("oauth2"), "{ran:?}");

@@ -7,6 +7,7 @@ use pi_test_support::Exit;
 use crate::home::{Home, secret_manifest, two_regions};
 
 const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password-stdin";
+const LOOKS_LIKE: &str = "looks like";
 const UNDO: &str = "`pi secret rollback db -n default -r us-central1`";
 
 /// A tenant with the secret `db`.
@@ -65,7 +66,7 @@ fn what_helm_or_sops_leaves_in_place_of_a_login_is_refused() {
         let as_fields = serde_json::json!({"username": "bob", "password": leftover});
         for login in [as_fields, auth(format!("bob:{leftover}"))] {
             let ran = apply(login);
-            ran.fails(Exit::Error, "the password for r.io looks like a placeholder");
+            ran.fails(Exit::Error, &format!("the password for r.io {LOOKS_LIKE} a placeholder"));
             assert!(!ran.err.contains(leftover), "{ran:?}");
         }
     }
@@ -75,7 +76,7 @@ fn what_helm_or_sops_leaves_in_place_of_a_login_is_refused() {
 
     for real in ["100%!", "%!sure)", "a%!s(b", "ENC[ore", "12345678", "1e5", "1e+x"] {
         let ran = apply(auth(format!("bob:{real}")));
-        assert!(!ran.prints("secret/db configured\n").err.contains("looks like"), "{real}: {ran:?}");
+        assert!(!ran.prints("secret/db configured\n").err.contains(LOOKS_LIKE), "{real}: {ran:?}");
     }
 }
 
