@@ -27,8 +27,8 @@ const ADDITIONS: [&str; 3] = ["constructible_struct_adds_field", "enum_variant_a
 type Breaks<'a> = &'a [(&'a str, &'a [&'a str])];
 
 /// The breaks that the changelog lists.
-/// Rolling upgrade from 0.15.0: these are the differences from that release.
-const INTENDED: Breaks<'_> = &[("enum_variant_added", &["variant Role:Auditor"])];
+/// Rolling upgrade from 0.16.0: these are the differences from that release.
+const INTENDED: Breaks<'_> = &[];
 
 /// The options with which cargo-semver-checks itself runs rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";

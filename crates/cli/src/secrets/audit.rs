@@ -259,7 +259,7 @@ fn warning(gap: &AuditGap, all: &[AuditGap]) -> String {
         }
         Cause::TrailOff => of_node("its audit trail is turned off"),
         Cause::TrailFailing => of_node("it cannot write its audit trail. Ask an operator to repair it"),
-        Cause::NoAnswer => of_node("it did not respond (down, slow, busy or not upgraded). Try again later"),
+        Cause::NoAnswer => of_node("it did not respond (down, slow or busy). Try again later"),
         Cause::TrailUnreadable => of_node("it cannot read its audit trail. Ask an operator to repair it"),
         Cause::Unspecified => before("of a cause that only a later release of `pi` knows".to_owned()),
     }

@@ -1,9 +1,7 @@
 //! Runs the programs of a release together with the current ones.
 //!
-//! `cargo xtask compat` and `cargo xtask test --all` name the release's folder in
+//! `cargo xtask compat` and `cargo xtask prerelease` name the release's folder in
 //! `PI_RELEASED_BIN_DIR`. Without the variable, the tests are skipped.
-//!
-//! The intended differences are listed in [`build::Gap`].
 
 mod audit;
 mod build;

@@ -1,7 +1,7 @@
 //! `pi secret audit` during an upgrade, and on the records that a release wrote.
 
 use pi_dev::Role;
-use pi_e2e::{Exit, assert_has, audit_rows, eventually, tenant};
+use pi_e2e::{assert_has, audit_rows, eventually, tenant};
 
 use super::build::Build;
 use super::site::Site;
@@ -23,17 +23,15 @@ async fn a_search_finds_the_records_of_the_previous_release() {
     for node in [1, 2] {
         site.replace(Role::Region, node, &current).await;
     }
-    operator.transfer_leader(1).await;
 
-    // The search also asks node 3, which still runs the release.
-    pi.ok(&["secret", "get", "regcred"]).await;
-    pi.ok(&SEARCH).await;
-    assert_has(&pi.ok(&["secret", "readers", "regcred"]).await.out, &["current"]);
-
-    // Node 3 would ignore these options, so it must not answer.
-    for option in ["--credential=nobody", "--until=1d", "-A"] {
-        let ran = pi.ends(&[&SEARCH[..], &[option]].concat(), Exit::Partial).await;
-        assert_has(&ran.err, &["records of node 3 may be missing", "not upgraded"]);
+    // A leader of each build asks nodes of the other. The command fails if a node does not answer.
+    for leader in [3, 1] {
+        operator.transfer_leader(leader).await;
+        pi.ok(&["secret", "get", "regcred"]).await;
+        for search in [&SEARCH[..], &["secret", "audit", "-A"]] {
+            assert_has(&pi.ok(search).await.out, &["access_secret"]);
+        }
+        assert_has(&pi.ok(&["secret", "readers", "regcred"]).await.out, &["current"]);
     }
 
     site.replace(Role::Region, 3, &current).await;

@@ -19,16 +19,9 @@ pub async fn get_credentials(site: &Site, build: &Build) {
     let machine = site.operator(build).create_credential("machine", &tenant, "pull", file.as_ref()).await;
     assert_both_answer(site, &machine).await;
 
-    // Rolling upgrade from 0.15.0: its plugins and its nodes both refuse a list of namespaces.
-    let get = ["get", "--namespace=web,default"];
-    let ran = machine.run_plugin(HELPER, &get, site.registry.address()).await.unwrap();
-    if *build != Build::current() {
-        ran.exits(Exit::Error).reports("invalid namespace");
-    } else if *site.build_of_node(1) != Build::current() {
-        ran.exits(Exit::Error).reports("cannot search several namespaces");
-    } else {
-        assert!(ran.succeeded().contains(PASSWORD));
-    }
+    let answer =
+        answer_of(&machine, HELPER, &["get", "--namespace=web,default"], site.registry.address()).await;
+    assert_eq!(answer["Secret"], PASSWORD);
 }
 
 /// Expects the registry's login from both plugins, and none for another registry.

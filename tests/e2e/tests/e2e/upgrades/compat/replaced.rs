@@ -1,14 +1,10 @@
 //! A secret whose password changes before, during and after an upgrade.
-//!
-//! Until the upgrade is finalized, a current leader finds the replaced logins in the history. It
-//! seals no list of them, because a released node would serve that as a part of the payload.
 
 use pi_client::secrets::{AccessRequest, UpdateRequest};
 use pi_client::{CallOptions, Client, reason};
 use pi_e2e::request::{self, store};
 use pi_e2e::{US, payload, tenant};
 
-use super::build::{Build, Gap};
 use super::site::Site;
 
 const NAME: &str = "rotated";
@@ -30,15 +26,15 @@ impl Passwords {
         passwords
     }
 
-    /// Stores the next password in a region whose upgrade is not finalized.
+    /// Stores the next password.
     pub async fn replace(&mut self) {
         self.current += 1;
         let updated = self.client.update(update(self.current), CallOptions::default()).await.unwrap();
-        assert!(updated.changed && !updated.remembers_logins, "{updated:?}");
+        assert!(updated.changed && updated.remembers_logins, "{updated:?}");
     }
 
-    /// Stores the next password in a finalized region, and erases the history. From then on, only
-    /// the stored list knows the replaced logins.
+    /// Stores the next password, and erases the history. From then on, only the stored list knows
+    /// the replaced logins.
     pub async fn replace_and_purge(&mut self) {
         self.current += 1;
         let updated =
@@ -46,19 +42,16 @@ impl Passwords {
         assert!(updated.changed && updated.remembers_logins, "{updated:?}");
     }
 
-    /// Expects exactly the stored bytes from the leader, which runs `leader`, and its verdict on
-    /// each earlier password.
-    pub async fn assert_served_by(&self, leader: &Build) {
+    /// Expects exactly the stored bytes from the leader, and its refusal of each earlier password.
+    pub async fn assert_served(&self) {
         let request = AccessRequest { name: NAME.to_owned(), ..AccessRequest::default() };
         let served = self.client.access(request, CallOptions::default()).await.unwrap();
         assert_eq!(served.payload, numbered(self.current));
 
-        let expected =
-            if leader.has(Gap::ReplacedLoginReturns) { None } else { Some(reason::LOGIN_REPLACED) };
         for earlier in 0..self.current {
             let request = UpdateRequest { validate_only: true, ..update(earlier) };
-            let refusal = self.client.update(request, CallOptions::default()).await.err();
-            assert_eq!(refusal.as_ref().map(|it| it.reason().unwrap()), expected, "password {earlier}");
+            let refusal = self.client.update(request, CallOptions::default()).await.unwrap_err();
+            assert_eq!(refusal.reason(), Some(reason::LOGIN_REPLACED), "password {earlier}");
         }
     }
 }

@@ -46,11 +46,11 @@ async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() 
         upgrade.kill_leader(3).await;
         upgrade.kill_leader(node).await;
     }
-    upgrade.lead(1).await;
-    passwords.replace().await;
-    for leader in [1, 3] {
+    // Each build reads the list of replaced logins that the other has stored.
+    for leader in [1, 3, 1] {
         upgrade.lead(leader).await;
-        passwords.assert_served_by(upgrade.site.build_of_node(leader)).await;
+        passwords.assert_served().await;
+        passwords.replace().await;
     }
     upgrade.send_snapshot(3, 1).await;
     upgrade.send_snapshot(1, 3).await;
@@ -78,7 +78,7 @@ async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() 
     upgrade.finalize(current_format).await;
     passwords.replace_and_purge().await;
     upgrade.kill_leader(1).await;
-    passwords.assert_served_by(&current).await;
+    passwords.assert_served().await;
 
     let Upgrade { mut site, load, .. } = upgrade;
     script.finish().await;
