@@ -168,10 +168,7 @@ fn a_search_of_the_tenant_names_secrets_and_warns_of_a_young_trail_only_if_it_co
     assert!(all.err.ends_with("from 2025-11-24T16:00:01Z to 2025-12-01T00:00:00Z\n"), "{}", all.err);
 
     let before_start = search(&["-A", "--until=2025-11-20"]).err;
-    assert!(
-        before_start.contains("has no older ones") && !before_start.contains(SEARCHED),
-        "{before_start}"
-    );
+    assert!(before_start.contains("has no older ones") && !before_start.contains(SEARCHED), "{before_start}");
     let quiet = search(&["--credential=ci"]).err;
     assert!(quiet.contains("no record by credential \"ci\". It may still be in use"), "{quiet}");
 }
