@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use tempfile::TempDir;
 
@@ -15,8 +16,9 @@ const HOSTS: [&str; 3] = ["127.0.4.1", "127.0.4.2", "127.0.4.3"];
 /// What `tests/e2e/fixtures/add-cluster-directories.sh` recorded, unpacked.
 pub struct Directories {
     dir: TempDir,
-    /// The library that sets the clock back, so that no certificate is due.
-    clock: PathBuf,
+    fixture: Fixture,
+    /// The library that sets the clock back, so that no certificate is due. Compiled on first use.
+    clock: OnceLock<PathBuf>,
 }
 
 impl Directories {
@@ -24,7 +26,7 @@ impl Directories {
     pub fn of(version: &str) -> Self {
         let (fixture, dir) = (Fixture::of(version), tempfile::tempdir().unwrap());
         fixture.unpack_generated(dir.path());
-        Self { clock: fixture.compile_clock(dir.path()), dir }
+        Self { dir, fixture, clock: OnceLock::new() }
     }
 
     /// A path in the archive, such as `machines/keys`.
@@ -54,7 +56,8 @@ impl Directories {
 
     /// Runs the current `pi-region` in a directory of the archive, with the release's clock.
     pub fn pi_region(&self, dir: &str, args: &[&str]) -> CommandOutput {
-        execute(program("pi-region").args(args).current_dir(self.path(dir)).env("LD_PRELOAD", &self.clock))
+        let clock = self.clock.get_or_init(|| self.fixture.compile_clock(self.dir.path()));
+        execute(program("pi-region").args(args).current_dir(self.path(dir)).env("LD_PRELOAD", clock))
     }
 
     /// The keys and certificates that are installed below `roots`.

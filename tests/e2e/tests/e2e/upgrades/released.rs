@@ -2,6 +2,9 @@
 //!
 //! The expected values are what each release's own programs printed for its data. The files are in
 //! `tests/e2e/fixtures`, whose README explains how to add a release.
+//!
+//! Every release is opened, compared and restored. Four releases with different log formats also go
+//! [through a restart](check_release_in_use), rollbacks and the start of their kubelets.
 
 mod directories;
 
@@ -25,8 +28,12 @@ async fn the_data_and_the_backup_of_0_1_0_open_whole() {
     let fixture = Fixture::of("0.1.0");
     let mut cluster = fixture.start().await;
 
-    check_data(&mut cluster, &fixture).await;
+    check_data(&cluster, &fixture).await;
+    check_restart(&mut cluster, &fixture).await;
+
     check_backup(&mut cluster, &fixture).await;
+    fill_quota_while_finalizing(&cluster).await;
+
     check_kubelets_take_over(&mut cluster).await;
 }
 
@@ -36,143 +43,173 @@ async fn the_data_and_the_backup_of_0_2_0_open_whole() {
     let fixture = Fixture::of("0.2.0");
     let mut cluster = fixture.start().await;
 
-    check_data(&mut cluster, &fixture).await;
+    check_data(&cluster, &fixture).await;
     check_pull_role(&cluster).await;
 
     check_backup(&mut cluster, &fixture).await;
     check_pull_role(&cluster).await;
-
-    check_kubelets_take_over(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_3_0_open_whole() {
-    check_release_with_history("0.3.0").await;
+    check_release_in_use("0.3.0", async |_| {}).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_4_0_open_whole() {
-    check_release_with_history("0.4.0").await;
+    check_release("0.4.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_5_0_open_whole() {
-    check_release_with_history("0.5.0").await;
+    check_release("0.5.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_6_0_open_whole() {
-    check_release_with_history("0.6.0").await;
+    check_release("0.6.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_6_1_open_whole() {
-    check_release_with_history("0.6.1").await;
+    check_release("0.6.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_6_2_open_whole() {
-    check_release_with_history("0.6.2").await;
+    check_release("0.6.2").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_7_0_open_whole() {
-    check_release_with_history("0.7.0").await;
+    check_release("0.7.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_7_1_open_whole() {
-    check_release_with_history("0.7.1").await;
+    check_release("0.7.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_8_0_open_whole() {
-    check_release_with_history("0.8.0").await;
+    check_release("0.8.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_9_0_open_whole() {
-    check_release_with_history("0.9.0").await;
+    check_release("0.9.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_10_0_open_whole() {
-    check_release_with_history("0.10.0").await;
+    check_release("0.10.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_11_0_open_whole() {
-    check_release_with_history("0.11.0").await;
+    check_release("0.11.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_11_1_open_whole() {
-    check_release_with_history("0.11.1").await;
+    check_release("0.11.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_12_0_open_whole() {
-    check_release_with_history("0.12.0").await;
+    check_release("0.12.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_13_0_open_whole() {
-    check_release_with_history("0.13.0").await;
+    check_release("0.13.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_14_0_open_whole() {
-    check_release_with_history("0.14.0").await;
+    check_release("0.14.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_15_0_open_whole() {
-    check_release_with_history("0.15.0").await;
+    check_release_in_use("0.15.0", async |_| {}).await;
 }
 
-/// Checks a release whose fixture has history, a purged log and a credential without a key.
-async fn check_release_with_history(version: &str) {
-    let fixture = Fixture::of(version);
-    if fixture.reruns_at_its_time() {
-        return;
-    }
-    let mut cluster = fixture.start().await;
-    assert!(cluster.node_status(US, 1).await.unwrap().purged_index > 0);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_data_and_the_backup_of_0_16_0_open_whole() {
+    check_release_in_use("0.16.0", check_replaced_login_and_auditor).await;
+}
 
-    check_data(&mut cluster, &fixture).await;
-    check_restricted_and_keyless_credentials(&cluster).await;
-    check_rollbacks(&cluster).await;
+/// Opens the data and the backup of a release whose fixture has history, a purged log and a
+/// credential without a key.
+async fn check_release(version: &str) {
+    let Some((fixture, mut cluster)) = open_at_its_time(version).await else { return };
 
     check_backup(&mut cluster, &fixture).await;
     check_restricted_and_keyless_credentials(&cluster).await;
+}
+
+/// Like [`check_release`], and also changes the data and the restored backup. `check_features`
+/// checks in both what is new in the release.
+async fn check_release_in_use(version: &str, check_features: impl AsyncFn(&TestCluster)) {
+    let Some((fixture, mut cluster)) = open_at_its_time(version).await else { return };
+    check_restart(&mut cluster, &fixture).await;
+    check_restricted_and_keyless_credentials(&cluster).await;
+    check_features(&cluster).await;
+    check_rollbacks(&cluster).await;
+
+    check_backup(&mut cluster, &fixture).await;
+    fill_quota_while_finalizing(&cluster).await;
+    check_restricted_and_keyless_credentials(&cluster).await;
+    check_features(&cluster).await;
     purge_new_secrets(&cluster).await;
     check_rollbacks(&cluster).await;
 
     check_kubelets_take_over(&mut cluster).await;
 }
 
-/// Checks the released data before and after new writes, finalizing and a restart.
-async fn check_data(cluster: &mut TestCluster, fixture: &Fixture) {
-    check_content(cluster, fixture, &[US, EU]).await;
+/// Starts the release's cluster, and checks its data. `None` if another process has run the whole
+/// test, with the fixture's clock.
+async fn open_at_its_time(version: &str) -> Option<(Fixture, TestCluster)> {
+    let fixture = Fixture::of(version);
+    if fixture.reruns_at_its_time() {
+        return None;
+    }
+    let cluster = fixture.start().await;
+    assert!(cluster.node_status(US, 1).await.unwrap().purged_index > 0);
 
+    check_data(&cluster, &fixture).await;
+    check_restricted_and_keyless_credentials(&cluster).await;
+    Some((fixture, cluster))
+}
+
+/// Checks the released data, and that it takes new writes before and after finalizing.
+async fn check_data(cluster: &TestCluster, fixture: &Fixture) {
+    check_content(cluster, fixture, &[US, EU]).await;
     fill_quota_while_finalizing(cluster).await;
+    check_audit_trails_continue(cluster, fixture);
+}
+
+/// Checks the writes of [`check_data`] and the released data after a restart.
+async fn check_restart(cluster: &mut TestCluster, fixture: &Fixture) {
     cluster.down().await.unwrap();
     start_stopped(cluster, 0).await;
 
@@ -213,7 +250,6 @@ async fn check_backup(cluster: &mut TestCluster, fixture: &Fixture) {
     start_stopped(cluster, 0).await;
 
     check_content(cluster, fixture, &[US]).await;
-    fill_quota_while_finalizing(cluster).await;
 }
 
 /// Starts every process that is not running, with `kubelets` kubelets in each region.
@@ -356,6 +392,19 @@ async fn check_restricted_and_keyless_credentials(cluster: &TestCluster) {
         assert_eq!(pull(own).await.unwrap().password.as_str(), password);
         assert_eq!(pull("ns3").await.unwrap_err().reason(), Some(reason::PERMISSION_DENIED));
     }
+}
+
+/// Checks that `kept-1` refuses the login that a rotation has replaced, although its history is
+/// purged, and that the credential in `auditor.yaml` may search the audit trail.
+async fn check_replaced_login_and_auditor(cluster: &TestCluster) {
+    let first = br#"{"auths": {"r.example.com": {"username": "u", "password": "first"}}}"#;
+    let update =
+        secrets::UpdateRequest { namespace: "ns1".into(), ..request::update("kept-1", first.into()) };
+    let refused = client_of(cluster, "keys/tenant-acme.yaml").update(update, request::patient()).await;
+    assert_eq!(refused.unwrap_err().reason(), Some(reason::LOGIN_REPLACED));
+
+    let search = secrets::ListTenantAuditRowsRequest::default();
+    client_of(cluster, "auditor.yaml").list_tenant_audit_rows(search, request::patient()).await.unwrap();
 }
 
 /// Checks that the payloads which the release replaced and deleted come back.

@@ -11,9 +11,9 @@ use pi_e2e::files::{Files, assert_unchanged, files_below};
 use pi_e2e::released::Directories;
 
 /// The releases whose fixtures have cluster directories.
-const VERSIONS: [&str; 16] = [
+const VERSIONS: [&str; 17] = [
     "0.4.0", "0.5.0", "0.6.0", "0.6.1", "0.6.2", "0.7.0", "0.7.1", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.11.1", "0.12.0", "0.13.0", "0.14.0", "0.15.0",
+    "0.11.1", "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0",
 ];
 
 // The cluster directories in a release's archive.
@@ -69,34 +69,6 @@ fn git_ignores_the_backups_in_a_directory_of_a_release() {
 
 #[test]
 #[ignore = "slow"]
-fn machines_that_a_release_installed_keep_their_keys_and_data() {
-    for released in VERSIONS.map(Directories::of) {
-        let mut kept = released.installed_keys(INSTALLED);
-        kept.extend(files_below(&released.path(INSTALLED).join("127.0.4.1/var")));
-        kept.extend(files_below(&released.path(ON_MACHINES).join("formed")));
-
-        released.install(INSTALLED);
-        released.generate(ON_MACHINES);
-        released.install(INSTALLED);
-
-        assert_unchanged(&kept);
-    }
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_host_files_of_a_release_give_a_new_machine_the_same_keys() {
-    for released in VERSIONS.map(Directories::of) {
-        released.install(EMPTY_MACHINES);
-
-        let [old, new] =
-            [INSTALLED, EMPTY_MACHINES].map(|roots| released.installed_keys(roots).into_values());
-        assert!(old.eq(new), "the installed keys differ");
-    }
-}
-
-#[test]
-#[ignore = "slow"]
 fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
     let released = Directories::of("0.7.1");
     let files = expected_files(&released, ONE_REGION_IN_KUBERNETES);
@@ -105,27 +77,57 @@ fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
     assert_only_cas_are_added(files);
 }
 
+/// The steps share each release's directories, because compiling its clock costs more than a step.
 #[test]
 #[ignore = "slow"]
-fn several_regions_in_kubernetes_get_the_same_bytes_as_from_0_8_0_and_later() {
-    for released in VERSIONS.into_iter().skip_while(|version| *version != "0.8.0").map(Directories::of) {
-        let files = expected_files(&released, TWO_REGIONS_IN_KUBERNETES);
+fn the_directories_and_the_machines_of_every_release_keep_their_keys() {
+    let mut has_several_regions = false;
+    for version in VERSIONS {
+        println!("checking {version}");
+        let released = Directories::of(version);
+        has_several_regions |= version == "0.8.0";
+        if has_several_regions {
+            several_regions_in_kubernetes_get_the_same_bytes(&released);
+        }
 
-        released.generate(TWO_REGIONS_IN_KUBERNETES);
-        assert_only_cas_are_added(files);
+        the_host_files_give_a_new_machine_the_same_keys(&released);
+        the_installed_machines_keep_their_keys_and_data(&released);
+        the_formed_region_gets_no_new_keys(&released);
     }
 }
 
-#[test]
-#[ignore = "slow"]
-fn a_region_that_a_release_formed_gets_no_new_keys() {
-    for released in VERSIONS.map(Directories::of) {
-        for ignored_by_git in ["keys", "hosts"] {
-            fs::remove_dir_all(released.path(ON_MACHINES).join(ignored_by_git)).unwrap();
-        }
+fn several_regions_in_kubernetes_get_the_same_bytes(released: &Directories) {
+    let files = expected_files(released, TWO_REGIONS_IN_KUBERNETES);
 
-        let refused = released.pi_region(ON_MACHINES, &["generate", "cluster.toml", "--new"]);
-        refused.exits(Exit::Error).reports("formed");
-        assert!(!released.path(ON_MACHINES).join("keys/ca/ca.key").exists());
+    released.generate(TWO_REGIONS_IN_KUBERNETES);
+    assert_only_cas_are_added(files);
+}
+
+fn the_host_files_give_a_new_machine_the_same_keys(released: &Directories) {
+    released.install(EMPTY_MACHINES);
+
+    let [old, new] = [INSTALLED, EMPTY_MACHINES].map(|roots| released.installed_keys(roots).into_values());
+    assert!(old.eq(new), "the installed keys differ");
+}
+
+fn the_installed_machines_keep_their_keys_and_data(released: &Directories) {
+    let mut kept = released.installed_keys(INSTALLED);
+    kept.extend(files_below(&released.path(INSTALLED).join("127.0.4.1/var")));
+    kept.extend(files_below(&released.path(ON_MACHINES).join("formed")));
+
+    released.install(INSTALLED);
+    released.generate(ON_MACHINES);
+    released.install(INSTALLED);
+
+    assert_unchanged(&kept);
+}
+
+fn the_formed_region_gets_no_new_keys(released: &Directories) {
+    for ignored_by_git in ["keys", "hosts"] {
+        fs::remove_dir_all(released.path(ON_MACHINES).join(ignored_by_git)).unwrap();
     }
+
+    let refused = released.pi_region(ON_MACHINES, &["generate", "cluster.toml", "--new"]);
+    refused.exits(Exit::Error).reports("formed");
+    assert!(!released.path(ON_MACHINES).join("keys/ca/ca.key").exists());
 }
