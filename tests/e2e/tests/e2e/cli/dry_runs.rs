@@ -80,13 +80,7 @@ async fn no_dry_run_changes_a_region_or_a_file() {
         let line = line.replace("~/", cluster.path("").to_str().unwrap());
         let words = Vec::from_iter(line.split_whitespace());
 
-        for spelling in SPELLINGS {
-            let run_at = async |position| {
-                let (front, back) = words.split_at(position);
-                pi.run(&[front, &Vec::from_iter(spelling.split(' ')), back].concat()).await.unwrap();
-            };
-            join_all((0..=words.len()).map(&run_at)).await;
-        }
+        join_all(dry_runs_of(&words).iter().map(async |args| pi.run(args).await.unwrap())).await;
         assert_eq!(revision(&user).await, before.0, "a dry run of `pi {line}` changed the region");
         assert!(files_below(&cluster.path("")) == before.1, "a dry run of `pi {line}` changed a file");
 
@@ -99,6 +93,18 @@ async fn no_dry_run_changes_a_region_or_a_file() {
     operator.line("cluster add-node", Exit::Success).await;
     let audited = || async { Some(changes_of_members(&cluster)).filter(|count| *count > 0) };
     assert_eq!(eventually("the real change is audited", audited).await.unwrap(), 1);
+}
+
+/// The command line with `--dry-run` at each position. All [`SPELLINGS`] stand at the end, and after
+/// `create`, which defines the option beside its subcommands.
+fn dry_runs_of<'a>(words: &[&'a str]) -> Vec<Vec<&'a str>> {
+    let mut lines = Vec::new();
+    for position in 0..=words.len() {
+        let (front, back) = words.split_at(position);
+        let spellings = if back.is_empty() || front == ["create"] { &SPELLINGS[..] } else { &["--dry-run"] };
+        lines.extend(spellings.iter().map(|it| [front, &Vec::from_iter(it.split(' ')), back].concat()));
+    }
+    lines
 }
 
 /// Writes the files of [`CHANGES`], and creates the secret and the pod `old`.
