@@ -9,9 +9,13 @@ use crate::compat;
 use crate::summary::{SkipPolicy, Summary};
 
 /// Parts of the names of the tests that CI leaves out: those that need the previous release, the
-/// second pass through the guides, and the benchmark's cases.
-const NOT_IN_CI: [&str; 3] =
-    ["upgrades::compat::", "second_pass::", "every_case_runs_and_checks_its_answers"];
+/// second pass through the guides, and the benchmark's cases and peers.
+const NOT_IN_CI: [&str; 4] = [
+    "upgrades::compat::",
+    "second_pass::",
+    "every_case_runs_and_checks_its_answers",
+    "etcd_and_kubernetes_store_secrets",
+];
 
 /// The tests that CI runs with the current clients, and that also use those of a release if xtask
 /// names one.
