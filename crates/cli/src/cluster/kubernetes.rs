@@ -31,6 +31,8 @@ mod causes;
 mod chart;
 mod checks;
 pub(crate) mod deploy;
+#[cfg(test)]
+mod fixture;
 mod helm;
 mod hold;
 mod interrupt;

@@ -317,6 +317,29 @@ fn refusals(printed: &str, sender: Sender) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::kubernetes::fixture::{cluster_file, pod, release, report};
+
+    #[test]
+    fn an_obstacle_refuses_a_change_unless_that_is_forced_or_the_region_is_down() {
+        let cause = "the change cannot succeed in PLACE:\n- no quota\n- no volume";
+        let refusal = format!(
+            "error: {cause}\nNothing was changed\nRemove the cause, and repeat the command. To continue anyway, \
+             add --force (GUIDES/kubernetes-failures.md#if-kubernetes-refuses-a-change)\n"
+        );
+        let overridden = format!("Warning: --force overrides the check \"admission\": {cause}\n");
+        let (new, formed) = (cluster_file("nodes = [2]"), cluster_file("nodes = [2]\nremoved = [1]"));
+
+        for (file, pods, option, expected) in [
+            (&new, vec![], None, refusal.clone()),
+            (&formed, vec![pod(1, "node")], None, refusal),
+            (&formed, vec![pod(1, "node")], Some(Override::Force), overridden),
+            (&formed, vec![], None, format!("Warning: {cause}\n")),
+        ] {
+            let (found, obstacles) = (Findings::default(), ["no quota", "no volume"].map(str::to_owned));
+            found.push(release(file, pods).finding_of(&obstacles).unwrap());
+            assert_eq!(report(found, option), expected);
+        }
+    }
 
     #[test]
     fn only_errors_that_the_real_change_would_meet_are_refusals() {

@@ -139,3 +139,18 @@ fn find_chart(file: &ClusterFile<'_>, kubernetes: &Kubernetes, chosen: Option<&P
     }
     Ok(chart)
 }
+
+#[cfg(test)]
+impl Chart {
+    /// A release for the tests of checks that run no program.
+    pub(super) fn example(kubectl: &Kubectl) -> Self {
+        Self {
+            name: "pi".to_owned(),
+            place: kubectl.place("--kube-context").into_iter().map(str::to_owned).collect(),
+            path: CHART_COPY.into(),
+            values: vec!["values.yaml".into()],
+            generated: "eu/values.yaml".into(),
+            cx: Context::default(),
+        }
+    }
+}

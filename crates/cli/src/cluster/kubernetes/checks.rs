@@ -64,7 +64,7 @@ pub(super) struct HelmChange {
     /// The values that Helm will get.
     pub values: Value,
     /// Whether the templates' own checks of the namespace, which repeat the hook's, have passed.
-    is_accepted: bool,
+    pub is_accepted: bool,
 }
 
 impl Release<'_> {
@@ -75,7 +75,8 @@ impl Release<'_> {
         found: &Findings,
         cx: &Context,
     ) -> Result<Checked> {
-        let cas = self.check_cas(request, found).await?;
+        let cas = keys::ca_direction(self.file, self.region, &self.kubectl, request.preview.dir()).await?;
+        self.check_cas(&cas, request.command, found);
         let forgets_seal_keys = self.check_seal_keys(request, found).await?;
         found.keep_error(self.check_certificate(found, cx).await);
 
@@ -89,11 +90,7 @@ impl Release<'_> {
         };
         let checked = Checked { rendered, by_helm, forgets_seal_keys };
 
-        if request.overrides.hold.is_none() && !checked.rendered.held_nodes().is_empty() {
-            found.refuse(self.values_set_hold());
-        } else {
-            found.keep_error(self.check_rules_of_hook(&checked, found));
-        }
+        self.check_nodes(&checked, &request.overrides, found);
         self.warn_of_missing_upload_key(&checked.rendered, found).await;
 
         let has_policy = checked.rendered.of_kind(POLICY).count() > 0;
@@ -155,13 +152,11 @@ impl Release<'_> {
         }
     }
 
-    /// Returns how the change moves the stages of the CAs.
-    async fn check_cas(&self, request: &Request<'_>, found: &Findings) -> Result<Direction> {
-        let direction =
-            keys::ca_direction(self.file, self.region, &self.kubectl, request.preview.dir()).await?;
+    /// Refuses a change that takes the CAs to an earlier stage.
+    fn check_cas(&self, direction: &Direction, command: Command, found: &Findings) {
         let clients = "Clients will need its file ca/ca.crt, and gateways of other regions may refuse the \
                        nodes. If that CA has leaked, replace it again after the restore";
-        match (&direction, request.command) {
+        match (direction, command) {
             (Direction::Outdated(undone), Command::Restore) => {
                 let refusal = Failure::local(format!("{}. {clients}", self.outdated_keys(undone)))
                     .advise("Get the latest copy of that directory. If none is left, add --force");
@@ -170,9 +165,8 @@ impl Release<'_> {
             (Direction::Back(undone), Command::Restore) => {
                 found.warn(format!("`keys` is outdated: it {undone}. {clients}"));
             }
-            _ => self.check_direction(&direction, found),
+            _ => self.check_direction(direction, found),
         }
-        Ok(direction)
     }
 
     /// Returns whether the change takes the seal keys to an earlier stage.
@@ -259,15 +253,7 @@ impl Release<'_> {
         let unreadable = |failure| self.failed("read the Helm release", &failure);
         let history = helm::history(&self.chart).await.map_err(unreadable)?;
         self.check_none_is_pending(&history)?;
-        if history.is_empty() && !self.objects.nodes().is_empty() {
-            let refusal = Failure::local(format!(
-                "Helm has installed the nodes in {}, but finds no record of that release, so it would drop \
-                 the release's values and skip the chart's hook",
-                self.kubectl
-            ))
-            .advise("Set HELM_DRIVER as in the installation. If the records were deleted, add --take-over");
-            found.refuse_unless(Override::TakeOver, "Helm's records", refusal);
-        }
+        self.check_has_records(&history, found);
 
         let Request { preview, overrides, .. } = request;
         let render = async |lookup| {
@@ -293,23 +279,43 @@ impl Release<'_> {
         };
         if let Some(deployed) = history.iter().rfind(|entry| entry["status"] == "deployed") {
             let previous = Revision::read(&self.chart, deployed).await.map_err(unreadable)?;
-            let lost = lost_values(&previous.values, &change.values, "");
-            if deployed["description"] != DESCRIPTION && !lost.is_empty() {
-                let refusal = Failure::local(format!(
-                    "the Helm release in {} has values that your files lack: {}",
-                    self.kubectl,
-                    lost.join(", ")
-                ))
-                .advise(format!(
-                    "Add those that you need to {}. To see them: {}. To drop them, add --take-over",
-                    self.chart.values_files(),
-                    self.chart.advice("get values", &format!("--revision {}", deployed["revision"]))
-                ));
-                found.refuse_unless(Override::TakeOver, "values", refusal);
-            }
+            self.check_values_stay(deployed, &previous.values, &change.values, found);
             (change.previous, change.previous_values) = (previous.objects, Some(previous.values));
         }
         Ok((rendered.objects, change))
+    }
+
+    /// Refuses deployed nodes of which Helm has no `history`.
+    fn check_has_records(&self, history: &[Value], found: &Findings) {
+        if history.is_empty() && !self.objects.nodes().is_empty() {
+            let refusal = Failure::local(format!(
+                "Helm has installed the nodes in {}, but finds no record of that release, so it would drop \
+                 the release's values and skip the chart's hook",
+                self.kubectl
+            ))
+            .advise("Set HELM_DRIVER as in the installation. If the records were deleted, add --take-over");
+            found.refuse_unless(Override::TakeOver, "Helm's records", refusal);
+        }
+    }
+
+    /// Refuses to drop `present` values of the `deployed` revision, unless the files have supplied
+    /// all of them.
+    fn check_values_stay(&self, deployed: &Value, present: &Value, wanted: &Value, found: &Findings) {
+        let lost = lost_values(present, wanted, "");
+        if deployed["description"] == DESCRIPTION || lost.is_empty() {
+            return;
+        }
+        let refusal = Failure::local(format!(
+            "the Helm release in {} has values that your files lack: {}",
+            self.kubectl,
+            lost.join(", ")
+        ))
+        .advise(format!(
+            "Add those that you need to {}. To see them: {}. To drop them, add --take-over",
+            self.chart.values_files(),
+            self.chart.advice("get values", &format!("--revision {}", deployed["revision"]))
+        ));
+        found.refuse_unless(Override::TakeOver, "values", refusal);
     }
 
     /// Refuses a release that a GitOps tool applies, which would undo Helm's changes. Helm's
@@ -358,6 +364,15 @@ impl Release<'_> {
     fn cannot_render(&self, cause: &str) -> Failure {
         let (name, files) = (&self.region.name, self.chart.values_files());
         Failure::local(format!("cannot render the chart for region {name} with {files}: {cause}"))
+    }
+
+    /// Refuses a hold that the command has not asked for, or else what the chart's hook would.
+    fn check_nodes(&self, checked: &Checked, overrides: &Overrides, found: &Findings) {
+        if overrides.hold.is_none() && !checked.rendered.held_nodes().is_empty() {
+            found.refuse(self.values_set_hold());
+        } else {
+            found.keep_error(self.check_rules_of_hook(checked, found));
+        }
     }
 
     /// Applies the rules of the chart's hook now. The hook itself would refuse only after the
@@ -428,20 +443,4 @@ fn lost_values(present: &Value, wanted: &Value, prefix: &str) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_values_that_the_files_do_not_mention_are_lost() {
-        let present = json!({
-            "generated": {"domain": "a"}, "hold": [1], "image": "old", "protectCa": true, "commonLabels": {},
-            "node": {"env": [1], "storage": "1Gi", "nodeSelector": {"disk": "ssd"}, "affinity": {"a": 1}},
-        });
-        let wanted = json!({"image": "new", "node": {"env": [], "affinity": null}});
-        let mut lost = lost_values(&present, &wanted, "");
-        lost.sort();
-        assert_eq!(lost, ["node.nodeSelector.disk", "node.storage", "protectCa"]);
-    }
-}
+mod tests;

@@ -62,12 +62,15 @@ impl Helm {
         Self { further: further.to_vec(), is_server_side: Cell::new(false), may_have_hook: Cell::new(false) }
     }
 
+    /// The description of the revisions that [`Self::upgrade`] creates.
+    pub(super) fn description(&self) -> &'static str {
+        if self.further.iter().any(|word| gives_values(word)) { WITH_VALUES } else { DESCRIPTION }
+    }
+
     /// Helm waits only for the hook, so that a slow rollout leaves no failed revision.
     fn upgrade_command(&self, chart: &Chart, dir: &Path, overrides: &Overrides) -> Command {
         let mut helm = chart.with_values("upgrade", dir, overrides);
-        let description =
-            if self.further.iter().any(|word| gives_values(word)) { WITH_VALUES } else { DESCRIPTION };
-        helm.args(["--install", HOOK_TIMEOUT, "--description", description]);
+        helm.args(["--install", HOOK_TIMEOUT, "--description", self.description()]);
 
         // Otherwise a field that was edited by hand stops the upgrade after other objects have
         // changed. Helm 3 overwrites such a field anyway, and lacks the option.

@@ -221,3 +221,12 @@ fn how_to_choose(config: &Value) -> String {
 fn parse(json: &str) -> Result<Value> {
     serde_json::from_str(json).map_err(|_| Failure::local("kubectl has printed something other than JSON"))
 }
+
+#[cfg(test)]
+impl Kubectl {
+    /// A place for the tests of checks that run no program.
+    pub(super) fn example() -> Self {
+        let (context, server) = (Some("test".to_owned()), "https://127.0.0.1:1".to_owned());
+        Self { context, server, namespace: "pi".to_owned(), cx: Context::default() }
+    }
+}

@@ -208,3 +208,6 @@ fn namespace_is_missing(release: &Release<'_>) -> Failure {
         name = release.region.name
     ))
 }
+
+#[cfg(test)]
+mod tests;

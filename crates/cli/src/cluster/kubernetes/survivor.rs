@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::process::Stdio;
 
+use pi_cluster_file::Region;
 use pi_cluster_file::reports::Survey;
 use serde_json::Value;
 
@@ -34,6 +35,14 @@ enum Volume {
     Usable,
 }
 
+impl Volume {
+    /// Judges a node's data. `lost` has the voters in the region's `nodes` that could not vote.
+    fn with_data(survey: &Survey, region: &Region, lost: BTreeSet<u64>) -> Self {
+        let is_usable = can_elect(survey, |id| region.nodes.contains_key(id) && !lost.contains(id));
+        if is_usable { Self::Usable } else { Self::Unrecovered { lost } }
+    }
+}
+
 /// Whether the nodes that are left can elect a leader with the surveyed data.
 fn can_elect(survey: &Survey, is_left: impl Fn(&u64) -> bool) -> bool {
     let has_majority =
@@ -44,6 +53,11 @@ fn can_elect(survey: &Survey, is_left: impl Fn(&u64) -> bool) -> bool {
 impl Release<'_> {
     /// Refuses to end a hold after which the region could not serve.
     pub(super) async fn check_may_end_hold(&self, found: &Findings) {
+        self.check_volumes(async |id, pod| self.ask_for_volume(id, pod).await, found).await;
+    }
+
+    /// Decides that with the answers of the held pods that run, which `ask` gets.
+    async fn check_volumes(&self, ask: impl AsyncFn(u64, &Value) -> Result<Volume>, found: &Findings) {
         let held = self.objects.held_nodes();
         if held.is_empty() || self.serves() {
             return;
@@ -55,7 +69,7 @@ impl Release<'_> {
         });
         let (mut unrecovered, mut all_lost) = (BTreeSet::new(), BTreeSet::new());
         for (id, pod) in pods {
-            match self.ask_for_volume(id, pod).await {
+            match ask(id, pod).await {
                 Ok(Volume::Empty) => {}
                 Ok(Volume::Unrecovered { lost }) => {
                     unrecovered.insert(id);
@@ -108,8 +122,7 @@ impl Release<'_> {
                 lost.insert(id);
             }
         }
-        let is_usable = can_elect(&survey, |id| self.region.nodes.contains_key(id) && !lost.contains(id));
-        Ok(if is_usable { Volume::Usable } else { Volume::Unrecovered { lost } })
+        Ok(Volume::with_data(&survey, self.region, lost))
     }
 
     /// Whether a node's pod cannot run, or runs with an empty volume.
@@ -169,20 +182,4 @@ impl Release<'_> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_files_nodes_must_be_a_majority_of_each_set_of_voters() {
-        for (voters, nodes, expected) in [
-            ("[[1]]", [1, 4, 5], true),
-            ("[[1, 2, 3]]", [1, 2, 4], true),
-            ("[[1, 2, 3]]", [1, 4, 5], false),
-            ("[[1, 2]]", [1, 4, 5], false),
-            ("[[1, 2, 3], [1, 2, 3, 4]]", [1, 2, 5], false),
-        ] {
-            let survey = Survey { voters: serde_json::from_str(voters).unwrap(), is_interrupted: false };
-            assert_eq!(can_elect(&survey, |id| nodes.contains(id)), expected, "{voters} {nodes:?}");
-        }
-    }
-}
+mod tests;
