@@ -116,8 +116,8 @@ fn describe(head: &Parts, body: &[u8]) -> String {
         let mut change = admin::SetCredentialDisabledRequest::decode(body).unwrap();
         let is_signed = !std::mem::take(&mut change.revocation).is_empty();
         format!("{change:?} {is_signed}")
-    } else if head.uri.path().ends_with("/ListAuditRows") {
-        let mut search = secrets::ListAuditRowsRequest::decode(body).unwrap();
+    } else if head.uri.path().ends_with("/ListTenantAuditRows") {
+        let mut search = secrets::ListTenantAuditRowsRequest::decode(body).unwrap();
         let since = UNIX_EPOCH + Duration::from_millis(std::mem::take(&mut search.since_ms).unsigned_abs());
         format!("{search:?} for {} days", since.elapsed().unwrap().as_secs() / 86_400)
     } else {
@@ -157,7 +157,7 @@ fn answer(method: &str) -> Vec<u8> {
                 .encode_to_vec()
         }
         // With this gap, the command prints no time that depends on the clock.
-        (_, "ListAuditRows") => {
+        (_, "ListTenantAuditRows") => {
             let cause = secrets::audit_gap::Cause::TrailOff.into();
             let gaps = vec![secrets::AuditGap { cause, ..Default::default() }];
             secrets::ListAuditRowsResponse { gaps, ..Default::default() }.encode_to_vec()
