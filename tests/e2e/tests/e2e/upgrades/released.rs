@@ -3,8 +3,8 @@
 //! The expected values are what each release's own programs printed for its data. The files are in
 //! `tests/e2e/fixtures`, whose README explains how to add a release.
 //!
-//! Every release is opened, compared and restored. Four releases with different log formats also go
-//! [through a restart](check_release_in_use), rollbacks and the start of their kubelets.
+//! Every release is opened, compared and restored. Five releases with different log formats also go
+//! through a restart, new writes after the restore, and the start of their kubelets.
 
 mod directories;
 
@@ -143,7 +143,7 @@ async fn the_data_and_the_backup_of_0_13_0_open_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_data_and_the_backup_of_0_14_0_open_whole() {
-    check_release("0.14.0").await;
+    check_release_in_use("0.14.0", async |_| {}).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,13 +162,16 @@ async fn the_data_and_the_backup_of_0_16_0_open_whole() {
 /// credential without a key.
 async fn check_release(version: &str) {
     let Some((fixture, mut cluster)) = open_at_its_time(version).await else { return };
+    purge_new_secrets(&cluster).await;
+    check_rollbacks(&cluster).await;
 
     check_backup(&mut cluster, &fixture).await;
     check_restricted_and_keyless_credentials(&cluster).await;
+    check_rollbacks(&cluster).await;
 }
 
-/// Like [`check_release`], and also changes the data and the restored backup. `check_features`
-/// checks in both what is new in the release.
+/// Like [`check_release`], and also restarts the cluster and starts its kubelets. `check_features`
+/// checks what is new in the release, in the data and in the restored backup.
 async fn check_release_in_use(version: &str, check_features: impl AsyncFn(&TestCluster)) {
     let Some((fixture, mut cluster)) = open_at_its_time(version).await else { return };
     check_restart(&mut cluster, &fixture).await;
