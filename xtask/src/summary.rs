@@ -150,7 +150,7 @@ impl Summary {
         tests
     }
 
-    /// The total duration of each module's tests, longest first. The last row has all short modules.
+    /// The total duration of each module's tests, longest first. Short modules share a row.
     pub fn modules(&self) -> Vec<(String, Duration)> {
         let mut totals = BTreeMap::<String, Duration>::new();
         for Outcome { program, durations, .. } in &self.outcomes {

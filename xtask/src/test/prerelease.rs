@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 
 use super::program::{Program, Selection};
-use super::{Options, quick, runner, select, use_release};
+use super::{Options, runner, select, use_release};
 use crate::compat;
 use crate::summary::{SkipPolicy, Summary};
 
@@ -38,7 +38,6 @@ pub fn run() -> Result<()> {
 
     let programs = Program::build_all(profile)?;
     require_matches(&programs, &options.filters)?;
-    quick::check(profile)?;
 
     let mut summary = Summary::default();
     let mut jobs = select(&programs, &options)?;

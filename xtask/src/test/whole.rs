@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::program::Program;
 use super::runner::{self, Job};
-use super::{Options, job, prerelease};
+use super::{Options, job, prerelease, quick};
 use crate::step::{self, Profile};
 use crate::summary::Summary;
 use crate::{compat, stages, verify};
@@ -26,6 +26,7 @@ pub(super) fn run(options: &Options, summary: &mut Summary) -> Result<()> {
         || stages::timed("tests", || runner::run(jobs, summary)),
         || {
             lints()?;
+            quick::check(PROFILE)?;
             verify::documentation(PROFILE)?;
             doctests()
         },
