@@ -9,6 +9,7 @@ use std::ops::{Deref, DerefMut};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -136,13 +137,15 @@ impl DerefMut for TestCluster {
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        let _ = self.watchdog.kill();
-        let _ = self.watchdog.wait();
         kill(&self.cluster);
         // Also kill processes that a `pi-dev` command started meanwhile.
         if let Ok(again) = Cluster::open(&self.dir) {
             kill(&again);
         }
+        // The watchdog ends after the servers, because the process may exit during this drop.
+        let _ = self.watchdog.kill();
+        let _ = self.watchdog.wait();
+
         if std::thread::panicking() {
             eprintln!("the cluster's directory is kept: {}", self.dir.display());
             return;
@@ -237,9 +240,14 @@ pub fn small_snapshots(spec: &mut Spec) {
     }
 }
 
-/// One test's hold on the shared cluster. The cluster stops when the last hold is dropped, because
-/// its idle servers would take CPU time from all other tests.
+/// One test's hold on the shared cluster. The cluster stops shortly after the last hold is
+/// dropped, because its idle servers would take CPU time from all other tests.
 pub struct Shared(Arc<TestCluster>);
+
+/// How long the unused shared cluster waits for the next test. That costs less than another start.
+const LINGER: Duration = Duration::from_secs(3);
+/// The number of tests that hold the shared cluster.
+static HOLDS: AtomicUsize = AtomicUsize::new(0);
 
 /// The cluster for concurrent tests that inject no faults and need no followers: two regions of one
 /// node, and two gateways. Each test must use its own tenant ([`crate::tenant`]).
@@ -250,7 +258,9 @@ pub async fn shared() -> Result<Shared> {
     static CLUSTER: SharedFixture<TestCluster> = SharedFixture::new();
 
     let start = TestCluster::start("shared", |spec| (spec.nodes, spec.gateways) = (1, 2));
-    CLUSTER.get(start).await.map(Shared)
+    let cluster = CLUSTER.get(start).await?;
+    HOLDS.fetch_add(1, Ordering::Relaxed);
+    Ok(Shared(cluster))
 }
 
 impl Deref for Shared {
@@ -263,9 +273,21 @@ impl Deref for Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // The last hold may belong to another test, which passes.
-        if std::thread::panicking() && self.keep().is_ok() {
-            eprintln!("the shared cluster's directory is kept: {}", self.dir().display());
+        let is_last = HOLDS.fetch_sub(1, Ordering::Relaxed) == 1;
+        if std::thread::panicking() {
+            // Another test or thread may drop the cluster, and would delete the directory.
+            if self.keep().is_ok() {
+                eprintln!("the shared cluster's directory is kept: {}", self.dir().display());
+            }
+        } else if is_last {
+            // A leak that only the thread below found would fail no test.
+            assert_no_password(self.dir());
+
+            let cluster = Arc::clone(&self.0);
+            std::thread::spawn(move || {
+                std::thread::sleep(LINGER);
+                drop(cluster);
+            });
         }
     }
 }
