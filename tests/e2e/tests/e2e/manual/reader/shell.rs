@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use pi_e2e::ControlPlane;
 use pi_test_support::preload;
 use tempfile::TempDir;
 
@@ -45,6 +46,7 @@ impl Shell {
         let mut command = Command::new("bash");
         command.args(["-c", DRIVER, "bash"]).arg(files.path()).current_dir(home);
         command.env_clear().env("HOME", home).env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.envs(ControlPlane::CLIENT_VARIABLES);
         command.env("LD_PRELOAD", preload::slow_clock(files.path(), &preload::PLUGINS).unwrap());
 
         let mut bash = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash starts");
