@@ -1,9 +1,11 @@
 //! A real Kubernetes control plane on loopback: etcd, kube-apiserver with RBAC and service account
 //! tokens, and the controllers for namespaces and their accounts. `node` adds a kubelet, and
-//! `workloads` everything else that runs StatefulSets, Jobs and Services.
+//! `workloads` everything else that runs StatefulSets, Jobs and Services. `clients` runs kubectl and
+//! Helm.
 //!
 //! `cargo xtask setup` installs the programs. `PI_KUBERNETES_BIN` names another directory.
 
+mod clients;
 mod node;
 mod sandbox;
 mod workloads;
@@ -11,8 +13,8 @@ mod workloads;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::{Arc, Weak};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -26,8 +28,9 @@ use serde_json::{Value, json};
 pub use self::node::{CredentialProvider, KubeNode};
 pub use self::sandbox::{Sandbox, in_sandbox};
 pub use self::workloads::KubeCluster;
-use crate::command::{output_of, run};
-use crate::{CommandOutput, Exit, Supervised, eventually};
+use crate::command::run;
+use crate::fixture::SharedFixture;
+use crate::{Exit, Supervised, eventually};
 
 /// Where `cargo xtask setup` installs the programs, below the user's cache directory.
 const INSTALLED: &str = "pi-secrets/kubernetes-1.34/bin";
@@ -70,10 +73,6 @@ pub struct ApiRequest {
 }
 
 impl ControlPlane {
-    /// The environment for kubectl and Helm. The tests start them thousands of times, and each run
-    /// would spend a quarter of its CPU time on collecting garbage.
-    pub const CLIENT_VARIABLES: [(&str, &str); 1] = [("GOGC", "1000")];
-
     /// The reason why a control plane cannot run on this machine, if any.
     #[must_use]
     pub fn skip_reason() -> Option<&'static str> {
@@ -84,22 +83,20 @@ impl ControlPlane {
     /// a skip and returns `None` if Kubernetes is not installed.
     ///
     /// # Panics
-    /// It does not start.
+    /// It does not start, or did not start for an earlier test.
     pub async fn shared_or_skip() -> Option<Self> {
-        static RUNNING: tokio::sync::Mutex<Weak<Servers>> = tokio::sync::Mutex::const_new(Weak::new());
+        static SHARED: SharedFixture<Servers> = SharedFixture::new();
         if let Some(reason) = Self::skip_reason() {
             pi_test_report::skip(reason);
             return None;
         }
 
-        let mut running = RUNNING.lock().await;
-        let this = match running.upgrade() {
-            Some(servers) => Self::connect(servers).await,
-            None => Self::start(&[]).await,
+        let start = async {
+            let servers = Self::start(&[]).await?.servers;
+            Ok(Arc::into_inner(servers).expect("a new control plane has one client"))
         };
-        let this = this.expect("the shared control plane starts");
-        *running = Arc::downgrade(&this.servers);
-        Some(this)
+        let servers = SHARED.get(start).await.expect("the shared control plane starts");
+        Some(Self::connect(servers).await.expect("the control plane has a valid kubeconfig"))
     }
 
     /// Starts a control plane for one test. `flags` are further options of kube-apiserver.
@@ -108,6 +105,14 @@ impl ControlPlane {
     /// A program does not become ready. The error quotes its log.
     pub async fn start(flags: &[&str]) -> Result<Self> {
         Self::start_at("127.0.0.1", flags, CONTROLLERS).await
+    }
+
+    /// Starts a control plane for one test, with further controllers, such as `job,resourcequota`.
+    ///
+    /// # Errors
+    /// A program does not become ready. The error quotes its log.
+    pub async fn start_with_controllers(more: &str) -> Result<Self> {
+        Self::start_at("127.0.0.1", &[], &format!("{CONTROLLERS},{more}")).await
     }
 
     /// Like [`Self::start`], with the API server's IP address and the list of controllers.
@@ -202,29 +207,6 @@ impl ControlPlane {
     /// The file cannot be written.
     pub fn write_kubeconfig(&self, file: &Path, user: &Value) -> Result<()> {
         write_kubeconfig(file, self.url(), &self.ca(), user)
-    }
-
-    /// Runs kubectl as an administrator.
-    ///
-    /// # Errors
-    /// It cannot be started.
-    pub async fn kubectl(&self, args: &[&str]) -> Result<CommandOutput> {
-        self.run_client("kubectl", args).await
-    }
-
-    /// Runs helm as an administrator.
-    ///
-    /// # Errors
-    /// It cannot be started.
-    pub async fn helm(&self, args: &[&str]) -> Result<CommandOutput> {
-        self.run_client("helm", args).await
-    }
-
-    async fn run_client(&self, name: &str, args: &[&str]) -> Result<CommandOutput> {
-        let mut command = Command::new(program(name));
-        command.arg("--kubeconfig").arg(self.kubeconfig()).args(args);
-        command.env_clear().envs(Self::CLIENT_VARIABLES).env("HOME", self.dir()).stdin(Stdio::null());
-        output_of(command).await
     }
 
     /// Reads an object or a list. `None` if it does not exist.
