@@ -81,10 +81,18 @@ impl ObjectStore {
     /// # Errors
     /// The server does not start, or the guide's block fails.
     pub async fn create(address: String, block: &str) -> Result<Self> {
-        let mut this = Self { server: None, dir: tempfile::tempdir()?, address };
+        let mut this = Self::without_server(address)?;
         this.start().await?;
         this.administer(&format!("{AWS}{block}"))?;
         Ok(this)
+    }
+
+    /// A store that is down, and has neither a bucket nor keys.
+    ///
+    /// # Errors
+    /// Its directory cannot be created.
+    pub fn without_server(address: String) -> Result<Self> {
+        Ok(Self { server: None, dir: tempfile::tempdir()?, address })
     }
 
     /// Starts the server after [`Self::stop`], and waits until it has loaded its keys.

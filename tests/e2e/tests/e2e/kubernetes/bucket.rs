@@ -40,14 +40,14 @@ struct Operator {
 }
 
 impl Operator {
-    async fn new() -> Option<Self> {
+    /// The operator of a store that is down. `None` after a skip.
+    fn without_server() -> Option<Self> {
         if let Some(reason) = ObjectStore::skip_reason() {
             pi_test_report::skip(reason);
             return None;
         }
 
-        let block = guide_block(SCHEDULE, "sh skip", 0);
-        let store = ObjectStore::create(reserve_address().unwrap(), &block).await.unwrap();
+        let store = ObjectStore::without_server(reserve_address().unwrap()).unwrap();
         let this = Self { store, home: tempfile::tempdir().unwrap(), destination: BUCKET.to_owned() };
         let release = Fixture::of("0.11.1");
         release.unpack(this.home.path());
@@ -58,6 +58,20 @@ impl Operator {
         ))
         .succeeded();
         Some(this)
+    }
+
+    /// The operator of a store with the guide's bucket and keys. `None` after a skip.
+    async fn new() -> Option<Self> {
+        let operator = Self::without_server()?;
+        let block = guide_block(SCHEDULE, "sh skip", 0);
+        let store = ObjectStore::create(reserve_address().unwrap(), &block).await.unwrap();
+        Some(Self { store, ..operator })
+    }
+
+    /// Deletes all files with their versions, and chooses the top of the bucket again.
+    fn empty_bucket(&mut self) {
+        self.store.administer(&format!("mc rm --recursive --force --versions store/{BUCKET}")).unwrap();
+        self.destination = BUCKET.to_owned();
     }
 
     fn key_file(&self, key: Key) -> String {
@@ -121,9 +135,23 @@ impl Operator {
     }
 }
 
+/// The steps share one store, because its start and its keys cost more than any of them.
 #[tokio::test]
-async fn a_backup_is_uploaded_and_fetched_also_with_a_folder_in_the_bucket() {
+async fn the_guides_keys_upload_and_fetch_backups() {
     let Some(mut operator) = Operator::new().await else { return };
+    a_backup_is_uploaded_and_fetched_also_with_a_folder_in_the_bucket(&mut operator);
+
+    operator.empty_bucket();
+    the_upload_key_can_neither_read_nor_delete_a_backup(&operator);
+
+    operator.empty_bucket();
+    the_read_key_fetches_a_backup_that_was_overwritten_or_has_expired(&operator);
+
+    operator.empty_bucket();
+    a_backup_is_uploaded_and_fetched_with_the_buckets_kms_key(&operator);
+}
+
+fn a_backup_is_uploaded_and_fetched_also_with_a_folder_in_the_bucket(operator: &mut Operator) {
     for folder in ["", "/pi", "/team/pi/"] {
         operator.destination = format!("{BUCKET}{folder}");
         execute(&mut operator.upload()).succeeded();
@@ -133,33 +161,7 @@ async fn a_backup_is_uploaded_and_fetched_also_with_a_folder_in_the_bucket() {
     assert_eq!(operator.store.files().unwrap(), expected);
 }
 
-#[tokio::test]
-async fn an_upload_gives_up_soon_if_the_store_is_down() {
-    let Some(mut operator) = Operator::new().await else { return };
-    operator.store.stop();
-
-    // By default, rclone retries for so long that the run's time limit deletes the pod and its log.
-    let ran = execute(&mut operator.upload());
-    assert_ne!(ran.code, Exit::Success);
-    assert_has(&ran.err, &["maximum number of attempts, 2,", "connection refused"]);
-}
-
-#[tokio::test]
-async fn a_fetch_gives_up_soon_if_the_store_is_down() {
-    let Some(mut operator) = Operator::new().await else { return };
-    operator.store.stop();
-
-    // By default, rclone retries for minutes, and prints nothing meanwhile.
-    for step in [0, 1] {
-        let ran = operator.shell(&guide_block(FETCH, "sh skip", step));
-        assert_ne!(ran.code, Exit::Success);
-        assert_has(&ran.err, &["maximum number of attempts, 2,", "connection refused"]);
-    }
-}
-
-#[tokio::test]
-async fn a_backup_is_uploaded_and_fetched_with_the_buckets_kms_key() {
-    let Some(operator) = Operator::new().await else { return };
+fn a_backup_is_uploaded_and_fetched_with_the_buckets_kms_key(operator: &Operator) {
     let administer = |line: String| operator.store.administer(&line).unwrap();
     administer(format!("mc encrypt set sse-kms {} store/{BUCKET}", ObjectStore::KMS_KEY));
 
@@ -173,12 +175,10 @@ async fn a_backup_is_uploaded_and_fetched_with_the_buckets_kms_key() {
     operator.assert_fetches("");
 }
 
-#[tokio::test]
-async fn the_upload_key_can_neither_read_nor_delete_a_backup() {
+fn the_upload_key_can_neither_read_nor_delete_a_backup(operator: &Operator) {
     if pi_test_report::lacks(&["curl"]) {
         return;
     }
-    let Some(operator) = Operator::new().await else { return };
     execute(&mut operator.upload()).succeeded();
 
     // curl sends exactly one request. rclone would stop at the refusal of an earlier one.
@@ -204,9 +204,7 @@ async fn the_upload_key_can_neither_read_nor_delete_a_backup() {
     operator.assert_fetches("");
 }
 
-#[tokio::test]
-async fn the_read_key_fetches_a_backup_that_was_overwritten_or_has_expired() {
-    let Some(operator) = Operator::new().await else { return };
+fn the_read_key_fetches_a_backup_that_was_overwritten_or_has_expired(operator: &Operator) {
     let administer = |line: &str| operator.store.administer(line).unwrap();
     execute(&mut operator.upload()).succeeded();
     let now = operator.shell("date --utc +%FT%T.%NZ").succeeded();
@@ -226,9 +224,31 @@ async fn the_read_key_fetches_a_backup_that_was_overwritten_or_has_expired() {
     assert_has(&policy, &["s3:ListBucketVersions", "s3:GetObjectVersion"]);
 }
 
-#[tokio::test]
-async fn the_upload_fails_if_a_web_page_answers_instead_of_the_store() {
-    let Some(mut operator) = Operator::new().await else { return };
+#[test]
+fn an_upload_gives_up_soon_if_the_store_is_down() {
+    let Some(operator) = Operator::without_server() else { return };
+
+    // By default, rclone retries for so long that the run's time limit deletes the pod and its log.
+    let ran = execute(&mut operator.upload());
+    assert_ne!(ran.code, Exit::Success);
+    assert_has(&ran.err, &["maximum number of attempts, 2,", "connection refused"]);
+}
+
+#[test]
+fn a_fetch_gives_up_soon_if_the_store_is_down() {
+    let Some(operator) = Operator::without_server() else { return };
+
+    // By default, rclone retries for minutes, and prints nothing meanwhile.
+    for step in [0, 1] {
+        let ran = operator.shell(&guide_block(FETCH, "sh skip", step));
+        assert_ne!(ran.code, Exit::Success);
+        assert_has(&ran.err, &["maximum number of attempts, 2,", "connection refused"]);
+    }
+}
+
+#[test]
+fn the_upload_fails_if_a_web_page_answers_instead_of_the_store() {
+    let Some(mut operator) = Operator::without_server() else { return };
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", proxy.local_addr().unwrap());
     std::thread::spawn(move || proxy.incoming().flatten().for_each(|stream| answer_as_a_proxy(&stream)));
