@@ -3,112 +3,40 @@
 
 mod alerts;
 mod backup;
+mod fixture;
 mod hook;
 mod outdated;
 mod regions;
+mod released;
+mod templates;
 
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use pi_e2e::command::{execute, program, succeed};
+use pi_e2e::command::{execute, program};
 use pi_e2e::files::{read, root};
-use pi_e2e::released::Directories;
-use pi_e2e::{CommandOutput, ControlPlane, Exit, Supervised, tenant};
+use pi_e2e::{ControlPlane, Exit, Supervised, assert_has};
 use pi_test_support::disk::Disk;
 use serde_json::{Value, json};
+
+use self::fixture::{Region, Release, chart, decoded, find, keys_in};
 
 /// A backup of region `us-central1` of the cluster `pi-dev`.
 const BACKUP: &str = "tests/e2e/fixtures/0.3.0/us-central1.pibackup";
 
-/// A generated region whose Secrets are in a namespace of its own.
-struct Release {
-    kube: ControlPlane,
-    namespace: String,
-    dir: tempfile::TempDir,
-}
-
-impl Release {
-    async fn new() -> Option<Self> {
-        let kube = ControlPlane::shared_or_skip().await?;
-        let namespace = tenant("region");
-        let levels = ["enforce", "warn"].map(|mode| format!("pod-security.kubernetes.io/{mode}"));
-        let labels = [(&*levels[0], "restricted"), (&*levels[1], "restricted")];
-        kube.create_namespace(&namespace, &labels).await.unwrap();
-
-        let this = Self { kube, namespace, dir: tempfile::tempdir().unwrap() };
-        let file = format!(
-            "name = 'pi-dev'\ngateways = ['pi.example.com']\n[regions.us-central1]\nnodes = [1, 2, 10]\n\
-             kubernetes.namespace = '{}'\n[[regions.us-central1.issuers]]\nname = 'own'\nkind = 'kubernetes'\n\
-             url = '{}'\nca = 'own.crt'\ntoken_file = 'own.token'\n",
-            this.namespace,
-            this.kube.url()
-        );
-        fs::write(this.path("cluster.toml"), file).unwrap();
-        fs::write(this.path("values.yaml"), "image: localhost/pi:1\nbackup: {enabled: false}\n").unwrap();
-        fs::copy(this.kube.ca(), this.path("own.crt")).unwrap();
-        fs::write(this.path("own.token"), "the-token-of-an-issuer").unwrap();
-        this.generate(&["--new"]).await;
-        Some(this)
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.dir.path().join(name).display().to_string()
-    }
-
-    async fn generate(&self, options: &[&str]) -> String {
-        let generated =
-            succeed(program("pi-region").args(["generate", &self.path("cluster.toml")]).args(options));
-        self.apply(&self.path("us-central1/secrets.yaml"), "--dry-run=none").await;
-        generated
-    }
-
-    /// PodSecurity only warns of a controller whose pods it would refuse.
-    async fn apply(&self, file: &str, dry_run: &str) {
-        let apply = ["apply", "--server-side", "--warnings-as-errors", dry_run, "-f", file];
-        self.kube.kubectl(&apply).await.unwrap().succeeded();
-    }
-
-    async fn helm(&self, verb: &str, options: &[&str]) -> CommandOutput {
-        let values = self.path("us-central1/values.yaml");
-        let chart = chart();
-        let usual =
-            [verb, "pi", &chart, "-n", &self.namespace, "-f", &values, "-f", &self.path("values.yaml")];
-        self.kube.helm(&[&usual, options].concat()).await.unwrap()
-    }
-
-    async fn get(&self, group: &str, name: &str) -> Value {
-        let path = format!("/{group}/namespaces/{}/{name}", self.namespace);
-        self.kube.get(&path).await.unwrap().unwrap_or_else(|| panic!("{path} does not exist"))
-    }
-
-    /// The pod template of node 1.
-    async fn first_node(&self) -> Value {
-        self.get("apis/apps/v1", "statefulsets/pi-node-1").await["spec"]["template"].take()
-    }
-
-    /// The name and content of each file that a pod gets from Secrets.
-    async fn keys_of(&self, pod: &Value) -> Vec<(String, Vec<u8>)> {
-        let mut files = Vec::new();
-        let sources = pod["spec"]["volumes"][0]["projected"]["sources"].as_array().unwrap();
-        for name in sources.iter().filter_map(|source| source["secret"]["name"].as_str()) {
-            let secret = self.get("api/v1", &format!("secrets/{name}")).await;
-            files.extend(decoded(&secret));
-        }
-        files
-    }
-
+impl Region {
     /// Writes the files that a kubelet would mount for node 1, with paths below this directory.
     async fn mount_node(&self) -> PathBuf {
-        let pod = self.first_node().await;
+        let pod = self.rendered_first_node(&[]).await;
         let config = pod["metadata"]["annotations"]["secrets.pi/config"].as_str().unwrap();
         let config =
             config.replace("/etc/pi-region", &self.path("files")).replace("/var/lib", &self.path("volume"));
         let mut files = vec![("pi-region.toml".to_owned(), config.into_bytes())];
-        files.extend(self.keys_of(&pod).await);
+        files.extend(keys_in(&pod, &self.secrets()));
 
         let dir = PathBuf::from(self.path("files"));
         fs::create_dir(&dir).unwrap();
@@ -121,29 +49,23 @@ impl Release {
     }
 }
 
-fn chart() -> String {
-    root().join("deploy/helm/pi-secrets").display().to_string()
-}
-
-fn decoded(secret: &Value) -> Vec<(String, Vec<u8>)> {
-    let data = secret["data"].as_object().unwrap().iter();
-    data.map(|(name, text)| (name.clone(), BASE64.decode(text.as_str().unwrap()).unwrap())).collect()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_regions_chart_is_restricted_and_no_key_passes_through_helm() {
     let Some(release) = Release::new().await else { return };
     let secrets = release.get("api/v1", "secrets").await["items"].clone();
-    assert_eq!(release.generate(&[]).await, "Nothing changed.\n");
+    assert_eq!(release.generate_files(&[]), "Nothing changed.\n");
+    release.apply(&release.path("us-central1/secrets.yaml"), "--dry-run=none").await;
 
-    let mut rendered = String::new();
-    for options in [&[][..], &["--set=hold={10}", "--set=gateway.service.type=ClusterIP"]] {
-        rendered = release.helm("template", options).await.succeeded();
+    // While a node is held, a Job would change a region that is being restored.
+    for (options, held_nodes, has_rollout) in
+        [(&[][..], 0, true), (&["--set=hold={10}", "--set=gateway.service.type=ClusterIP"], 1, false)]
+    {
+        let rendered = release.template(options).await.succeeded();
         fs::write(release.path("rendered.yaml"), &rendered).unwrap();
         release.apply(&release.path("rendered.yaml"), "--dry-run=server").await;
+        assert_eq!(rendered.matches("[pi-region, pod, hold]").count(), held_nodes);
+        assert_eq!(rendered.contains("app: pi-rollout"), has_rollout);
     }
-    assert_eq!(rendered.matches("[pi-region, pod, hold]").count(), 1);
-    assert!(!rendered.contains("app: pi-rollout"), "a Job would change a region that is being restored");
 
     release.helm("install", &[]).await.succeeded();
     let stored =
@@ -160,156 +82,52 @@ async fn the_regions_chart_is_restricted_and_no_key_passes_through_helm() {
     assert_eq!(release.get("api/v1", "secrets").await["items"], secrets);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn no_node_may_be_evicted_while_one_is_held() {
-    let Some(release) = Release::new().await else { return };
+    let Some(region) = Region::new() else { return };
     for (hold, available) in [("--set-json=hold=[]", 2), ("--set-json=hold=[10]", 3)] {
-        release.helm("upgrade", &["--install", "--no-hooks", hold]).await.succeeded();
-        let budget = release.get("apis/policy/v1", "poddisruptionbudgets/pi-nodes").await;
+        let objects = region.objects(&[hold]).await;
+        let budget = find(&objects, "PodDisruptionBudget", "pi-nodes");
         assert_eq!(budget["spec"]["minAvailable"], available, "{hold}");
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn only_under_flux_the_hook_lacks_the_annotation_that_prints_its_refusal() {
     const ANNOTATION: &str = "helm.sh/hook-output-log-policy";
-    let Some(release) = Release::new().await else { return };
-    assert!(release.helm("template", &[]).await.succeeded().contains(ANNOTATION));
-    let with_api = release.helm("template", &["--api-versions=helm.toolkit.fluxcd.io/v2"]).await.succeeded();
+    let Some(region) = Region::new() else { return };
+    assert!(region.template(&[]).await.succeeded().contains(ANNOTATION));
+    let with_api = region.template(&["--api-versions=helm.toolkit.fluxcd.io/v2"]).await.succeeded();
     assert!(!with_api.contains(ANNOTATION));
 
     // Flux appends the commit to the version of a chart from Git.
-    let package = ["package", &chart(), "--version=1.0.0+0123abc", "--destination", &release.path("")];
-    release.kube.helm(&package).await.unwrap().succeeded();
+    let package = ["package", &chart(), "--version=1.0.0+0123abc", "--destination", &region.path("")];
+    ControlPlane::helm_offline(&package).await.unwrap().succeeded();
     let (archive, values) =
-        (release.path("pi-secrets-1.0.0+0123abc.tgz"), release.path("us-central1/values.yaml"));
+        (region.path("pi-secrets-1.0.0+0123abc.tgz"), region.path("us-central1/values.yaml"));
     let render =
-        ["template", &archive, "-n", &release.namespace, "-f", &values, "-f", &release.path("values.yaml")];
-    let from_git = release.kube.helm(&render).await.unwrap().succeeded();
+        ["template", &archive, "-n", &region.namespace, "-f", &values, "-f", &region.path("values.yaml")];
+    let from_git = ControlPlane::helm_offline(&render).await.unwrap().succeeded();
     assert!(from_git.contains("pi-check-") && !from_git.contains(ANNOTATION));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_copy_of_the_chart_accepts_the_generated_values_of_a_later_release() {
-    let Some(release) = Release::new().await else { return };
-    release.helm("template", &["--set=generated.laterKey=true"]).await.succeeded();
+    let Some(region) = Region::new() else { return };
+    region.template(&["--set=generated.laterKey=true"]).await.succeeded();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn gateways_can_stay_on_the_old_image_while_the_nodes_are_upgraded() {
-    let Some(release) = Release::new().await else { return };
-    release.helm("install", &["--set=gateway.image=localhost/pi:0"]).await.succeeded();
+    let Some(region) = Region::new() else { return };
+    let objects = region.objects(&["--set=gateway.image=localhost/pi:0"]).await;
 
-    for (name, image) in
-        [("deployments/pi-gateway", "localhost/pi:0"), ("statefulsets/pi-node-1", "localhost/pi:1")]
+    for (kind, name, image) in
+        [("Deployment", "pi-gateway", "localhost/pi:0"), ("StatefulSet", "pi-node-1", "localhost/pi:1")]
     {
-        let pod = &release.get("apis/apps/v1", name).await["spec"]["template"];
+        let pod = &find(&objects, kind, name)["spec"]["template"];
         assert_eq!(pod["spec"]["containers"][0]["image"], image);
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_4_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.4.0", "released").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_5_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.5.0", "released-0-5-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_6_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.6.0", "released-0-6-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_6_1_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.6.1", "released-0-6-1").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_6_2_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.6.2", "released-0-6-2").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_7_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.7.0", "released-0-7-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_7_1_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.7.1", "released-0-7-1").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_8_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.8.0", "released-0-8-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_9_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.9.0", "released-0-9-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_10_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.10.0", "released-0-10-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_11_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.11.0", "released-0-11-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_11_1_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.11.1", "released-0-11-1").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_12_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.12.0", "released-0-12-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_13_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.13.0", "released-0-13-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_14_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.14.0", "released-0-14-0").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_values_of_0_15_0_install_and_an_upgrade_changes_no_key() {
-    check_released_values("0.15.0", "released-0-15-0").await;
-}
-
-/// `namespace` is the one in the fixture's cluster file.
-async fn check_released_values(version: &str, namespace: &str) {
-    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
-    kube.create_namespace(namespace, &[]).await.unwrap();
-    let release = Release { kube, namespace: namespace.to_owned(), dir: tempfile::tempdir().unwrap() };
-    let released = Directories::of(version);
-    symlink(released.path("kubernetes/us-central1"), release.path("us-central1")).unwrap();
-    // The choice about backups is the upgrade step of 0.15.0.
-    fs::write(release.path("values.yaml"), "image: localhost/pi:1\nbackup: {enabled: false}\n").unwrap();
-
-    let roll_out = async |verb| {
-        release.apply(&release.path("us-central1/secrets.yaml"), "--dry-run=none").await;
-        // Hooks need a kubelet.
-        release.helm(verb, &["--no-hooks"]).await.succeeded();
-        release.keys_of(&release.first_node().await).await
-    };
-    let before = roll_out("install").await;
-    let seal_keys = fs::read(released.path("kubernetes/keys/regions/us-central1/seal.keys")).unwrap();
-    assert!(before.contains(&("seal.keys".to_owned(), seal_keys)));
-
-    released.generate("kubernetes");
-    assert!(roll_out("upgrade").await == before, "the node's keys have changed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -373,7 +191,7 @@ async fn the_values_for_placement_labels_and_the_service_reach_their_objects() {
     assert_eq!(service["spec"]["ipFamilyPolicy"], "PreferDualStack");
 
     let monitor = "--set=podMonitor.enabled=true,podMonitor.labels.release=prometheus";
-    let rendered = release.helm("template", &[monitor]).await.succeeded();
+    let rendered = release.template(&[monitor]).await.succeeded();
     assert!(rendered.contains("kind: PodMonitor") && rendered.contains("release: prometheus"));
     assert_eq!(rendered.matches("{port: 5353, protocol: UDP}").count(), 2);
     assert!(rendered.contains("[::]:7102") && !rendered.contains("0.0.0.0"), "a listener has only IPv4");
@@ -395,27 +213,33 @@ async fn no_secrets_file_replaces_a_seal_key() {
     assert!(before.len() == 1 && after.len() == 2 && after.contains(&before[0]));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_regions_chart_refuses_bad_values() {
-    let Some(release) = Release::new().await else { return };
-    for (option, expected) in [
-        ("--set=image=", "`image` is missing"),
-        ("--set=image=two words", "/image"),
-        ("--set=replicas=5", "replicas"),
+    let Some(region) = Region::new() else { return };
+
+    // Helm reports all violations of the schema together.
+    let violations = [
+        ("--set=image=two words", "at '/image'"),
+        ("--set=replicas=5", "'replicas' not allowed"),
         ("--set=node.storage=20", "/node/storage"),
         ("--set=gateway.replicas=0", "/gateway/replicas"),
         ("--set=gateway.service.type=Ingress", "/gateway/service/type"),
         ("--set=node.externalService.loadBalancerSourceRanges={all}", "/node/externalService"),
         ("--set=networkPolicy.egressPorts={70000}", "/networkPolicy/egressPorts"),
+    ];
+    let ran = region.template(&violations.map(|(option, _)| option)).await;
+    assert_has(&ran.exits(Exit::Error).err, &violations.map(|(_, expected)| expected));
+
+    for (option, expected) in [
+        ("--set=image=", "`image` is missing"),
         ("--set=hold={3}", "cannot hold node 3"),
         ("--namespace=default", "Add `--namespace region-"),
     ] {
-        let ran = release.helm("template", &[option]).await;
-        assert!(ran.code != Exit::Success && ran.err.contains(expected), "{option}: {ran:?}");
+        region.template(&[option]).await.fails(Exit::Error, expected);
     }
 
-    let ran = release.kube.helm(&["template", "pi", &chart(), "--set=image=localhost/pi:1"]).await.unwrap();
-    assert!(ran.err.contains("pi-region generate"), "{ran:?}");
+    let ran = ControlPlane::helm_offline(&["template", "pi", &chart(), "--set=image=localhost/pi:1"]).await;
+    ran.unwrap().fails(Exit::Error, "pi-region generate");
 }
 
 /// The dotted paths of all keys below `value`, each after `prefix`.
@@ -436,7 +260,7 @@ async fn an_empty_value_is_either_accepted_or_named() {
                     networkPolicy.enabled";
     let required = Vec::from_iter(required.split(' '));
     for path in &required {
-        let ran = release.helm("template", &[&format!("--set={path}=null")]).await;
+        let ran = release.template(&[&format!("--set={path}=null")]).await;
         assert!(ran.err.contains(&format!("the value `{path}` is empty")), "{ran:?}");
     }
 
@@ -453,10 +277,9 @@ async fn a_pod_formats_only_a_new_nodes_volume_and_serves_with_its_mounted_keys(
     if let Some(reason) = Disk::skip_reason() {
         return pi_test_report::skip(reason);
     }
-    let Some(release) = Release::new().await else { return };
-    release.helm("install", &[]).await.succeeded();
-    let files = release.mount_node().await;
-    let (config, marker) = (files.join("pi-region.toml"), release.path("volume/pi-region/marker.json"));
+    let Some(region) = Region::new() else { return };
+    let files = region.mount_node().await;
+    let (config, marker) = (files.join("pi-region.toml"), region.path("volume/pi-region/marker.json"));
     let run = |command: &[&str]| {
         // `restore` probes the backup's ports, which another test's cluster may be using.
         let mut isolated = Command::new("unshare");
@@ -474,9 +297,9 @@ async fn a_pod_formats_only_a_new_nodes_volume_and_serves_with_its_mounted_keys(
     // A key that the group can read is accepted only where its mode cannot be changed.
     let (served, error) = run(&["serve"]);
     assert!(!served && error.contains("chmod 0600"), "{error}");
-    serve_with_read_only_files(&files, Path::new(&release.path("node.log"))).await;
+    serve_with_read_only_files(&files, Path::new(&region.path("node.log"))).await;
 
-    fs::remove_dir_all(release.path("volume/pi-region")).unwrap();
+    fs::remove_dir_all(region.path("volume/pi-region")).unwrap();
     fs::write(files.join("format-until"), "1000000000").unwrap();
     let (prepared, error) = run(&["pod", "prepare"]);
     assert!(!prepared && error.contains("add 1 to `removed`") && !Path::new(&marker).exists(), "{error}");

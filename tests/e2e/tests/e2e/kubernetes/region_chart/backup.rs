@@ -4,22 +4,25 @@ use std::fs;
 use std::process::Command;
 
 use pi_e2e::command::output_of;
-use pi_e2e::files::{read, write_in};
-use pi_e2e::{ControlPlane, Exit, Supervised, eventually};
+use pi_e2e::files::read;
+use pi_e2e::{ControlPlane, Exit, eventually};
 use pi_test_report::markdown;
 use serde_json::{Value, json};
 
-use super::Release;
+use super::fixture::{Region, Release};
+use super::templates::evaluate;
 
 const WARNING: &str = "this region takes no backups";
 
-impl Release {
+impl Region {
     /// Saves the guide's values, and returns the option that passes them to Helm.
     fn backup_values(&self) -> String {
         fs::write(self.path("backup.yaml"), guide_block("yaml", 0)).unwrap();
         format!("--values={}", self.path("backup.yaml"))
     }
+}
 
+impl Release {
     /// The `spec` of the CronJob.
     async fn cron_job(&self) -> Value {
         self.get("apis/batch/v1", "cronjobs/pi-backup").await["spec"].take()
@@ -50,7 +53,7 @@ async fn the_uploader_gets_its_settings_but_no_credential_key_or_permission() {
     fs::write(release.path("own.json"), own.to_string()).unwrap();
     let options = [&release.backup_values(), "-f", &release.path("own.json")];
 
-    fs::write(release.path("rendered.yaml"), release.helm("template", &options).await.succeeded()).unwrap();
+    fs::write(release.path("rendered.yaml"), release.template(&options).await.succeeded()).unwrap();
     release.apply(&release.path("rendered.yaml"), "--dry-run=server").await;
     release.helm("install", &options).await.succeeded();
 
@@ -105,7 +108,7 @@ async fn backups_are_off_only_on_request_and_pause_while_a_node_is_held() {
     // The operator must choose, also for a restore, unless the nodes have a schedule of their own.
     fs::write(release.path("values.yaml"), "image: localhost/pi:1\n").unwrap();
     for option in ["--set-json=hold=[]", "--set=hold={10}", "--set=backup=null"] {
-        let ran = release.helm("template", &[option]).await;
+        let ran = release.template(&[option]).await;
         assert!(ran.code != Exit::Success && ran.err.contains("`backup.enabled` is missing"), "{ran:?}");
     }
 
@@ -117,23 +120,23 @@ async fn backups_are_off_only_on_request_and_pause_while_a_node_is_held() {
 }
 
 /// With `--reuse-values`, a release of an earlier chart lacks the defaults. `null` removes them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn backups_need_only_an_image_and_a_bucket_even_without_the_charts_defaults() {
-    let Some(release) = Release::new().await else { return };
-    let values = release.backup_values();
-    let render = async |option: &str| {
-        release.helm("template", &["--show-only=templates/backup.yaml", &values, option]).await
-    };
+    const RCLONE: &str = "[rclone, copy, /backup, ";
+    let Some(region) = Region::new() else { return };
+    let values = region.backup_values();
+    let render =
+        async |option: &str| region.template(&["--show-only=templates/backup.yaml", &values, option]).await;
 
     let optional = "schedule timeoutSeconds upload.command upload.env upload.volumeMounts volumes serviceAccount \
                     podAnnotations podLabels resources affinity priorityClassName nodeSelector tolerations";
     let removed = Vec::from_iter(optional.split(' ').map(|key| format!("backup.{key}=null"))).join(",");
     let usual = render("--set=backup.enabled=true").await.succeeded();
     assert_eq!(render(&format!("--set={removed}")).await.succeeded(), usual);
-    assert!(usual.contains("[rclone, copy, /backup, "), "{usual}");
+    assert!(usual.contains(RCLONE), "{usual}");
 
     let own = render("--set=backup.upload.envFrom=null,backup.upload.command={store}").await.succeeded();
-    assert!(own.contains(r#"command: ["store"]"#) && !own.contains("[rclone"), "{own}");
+    assert!(own.contains(r#"command: ["store"]"#) && !own.contains(RCLONE), "{own}");
     render("--set=backup.upload.envFrom=null,backup.upload.env[0].name=BUCKET").await.succeeded();
 
     for (option, expected) in [
@@ -151,23 +154,20 @@ async fn backups_need_only_an_image_and_a_bucket_even_without_the_charts_default
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_guide_shows_why_a_run_without_a_pod_has_failed() {
-    let Some(release) = Release::new().await else { return };
+    let Some(region) = Region::new() else { return };
 
     // The shared control plane has no controller for Jobs. Without a kubelet, no pod starts.
-    let kube = ControlPlane::start(&[]).await.unwrap();
+    let kube = ControlPlane::start_with_controllers("job,resourcequota").await.unwrap();
     let config = format!("--kubeconfig={}", kube.kubeconfig().display());
-    let flags = [&config, "--controllers=job,resourcequota", "--leader-elect=false", "--secure-port=0"];
-    let program = ControlPlane::bin_dir().join("kube-controller-manager");
-    let _controllers =
-        Supervised::start(&release.dir.path().join("controllers.log"), &program, &flags).unwrap();
-    kube.create_namespace(&release.namespace, &[]).await.unwrap();
+    kube.create_namespace(&region.namespace, &[]).await.unwrap();
 
     let shell = async |commands: &str| {
-        let (kubectl, namespace) = (ControlPlane::bin_dir().join("kubectl"), &release.namespace);
+        let (kubectl, namespace) = (ControlPlane::bin_dir().join("kubectl"), &region.namespace);
         // This replaces the first two arguments, which are the guide's `-n pi`.
         let definition = format!(r#"kubectl() {{ shift 2; {kubectl:?} {config} -n {namespace} "$@"; }}"#);
         let mut bash = Command::new("bash");
-        bash.args(["-c", &format!("{definition}\n{commands}")]).env("HOME", release.dir.path());
+        bash.args(["-c", &format!("{definition}\n{commands}")]).env("HOME", region.path(""));
+        bash.envs(ControlPlane::CLIENT_VARIABLES);
         output_of(bash).await.unwrap()
     };
 
@@ -176,29 +176,28 @@ async fn the_guide_shows_why_a_run_without_a_pod_has_failed() {
         [(1, "true", "DeadlineExceeded"), (3600, quota, "must specify limits.cpu")]
     {
         let timeout_value = format!("--set=backup.timeoutSeconds={timeout}");
-        let options = ["--show-only=templates/backup.yaml", &release.backup_values(), &timeout_value];
-        let chart = write_in(
-            release.dir.path(),
-            "rendered.yaml",
-            release.helm("template", &options).await.succeeded(),
-        );
+        let options = ["--show-only=templates/backup.yaml", &region.backup_values(), &timeout_value];
+        kube.apply(&region.template(&options).await.succeeded()).await.unwrap();
         let start = format!("kubectl -n pi create job pi-backup-{timeout} --from=cronjob/pi-backup");
-        shell(&format!("{prepare} && kubectl -n pi apply -f {chart} && {start}")).await.succeeded();
+        shell(&format!("{prepare} && {start}")).await.succeeded();
 
+        let events = format!("/api/v1/namespaces/{}/events", region.namespace);
+        let is_reported =
+            || async { kube.get(&events).await.unwrap()?.to_string().contains(cause).then_some(()) };
+        eventually(cause, is_reported).await.unwrap();
         let shows_cause =
             || async { shell(&guide_block("sh skip", 4)).await.out.contains(cause).then_some(()) };
         eventually(cause, shows_cause).await.unwrap();
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_nodes_expect_a_backup_within_the_longest_pause_of_the_schedule() {
     const HOUR: u32 = 3_600;
     const DAY: u32 = 24 * HOUR;
-    let Some(release) = Release::new().await else { return };
-    let values = release.backup_values();
+    let Some(region) = Region::new() else { return };
 
-    for (schedule, every_s) in [
+    let pauses = [
         ("0 */6 * * *", 6 * HOUR),
         ("* * * * *", 60),
         ("5/25 * ? * *", 25 * 60),
@@ -211,13 +210,14 @@ async fn the_nodes_expect_a_backup_within_the_longest_pause_of_the_schedule() {
         ("0 3 * * mon-fri", 3 * DAY),
         ("0 3 1,15 * *", 17 * DAY),
         ("0 3 1 jan *", 365 * DAY),
-    ] {
-        let option = format!("--set-literal=backup.schedule={schedule}");
-        let options = ["--show-only=templates/nodes.yaml", &values, &option];
-        let objects: Vec<Value> =
-            serde_saphyr::from_multiple(&release.helm("template", &options).await.succeeded()).unwrap();
-        let node = objects.iter().find(|it| it["kind"] == "StatefulSet").unwrap();
-        let expected = json!([{"name": "CHART_BACKUP_EVERY_S", "value": every_s.to_string()}]);
-        assert_eq!(node["spec"]["template"]["spec"]["containers"][0]["env"], expected, "{schedule}");
+    ];
+    let cases = pauses.map(|(schedule, _)| json!({"Values": {"backup": {"schedule": schedule}}}));
+    let computed = evaluate(r#"{{ include "pi.backupEvery" . }}"#, &cases).await;
+    for ((schedule, every_s), computed) in pauses.into_iter().zip(computed) {
+        assert_eq!(computed, every_s.to_string(), "{schedule}");
     }
+
+    let options = [&region.backup_values(), "--set-literal=backup.schedule=30  8-18/2,22 * * *"];
+    let expected = json!([{"name": "CHART_BACKUP_EVERY_S", "value": (10 * HOUR).to_string()}]);
+    assert_eq!(region.rendered_first_node(&options).await["spec"]["containers"][0]["env"], expected);
 }

@@ -5,7 +5,7 @@ use std::fs;
 use pi_e2e::Exit;
 use serde_json::{Value, json};
 
-use super::Release;
+use super::fixture::Release;
 
 const RANGES: &str = "--set=node.externalService.loadBalancerSourceRanges={192.0.2.0/24}";
 const NODES: [&str; 3] = ["1", "2", "10"];

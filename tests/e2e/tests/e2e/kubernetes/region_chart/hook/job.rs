@@ -1,11 +1,11 @@
 //! The Job `pi-rollout`. The test takes the place of the StatefulSets' controller too.
 
-use pi_e2e::{US, eventually, in_sandbox};
+use pi_e2e::{US, in_sandbox};
 use serde_json::json;
 
-use super::{PODS, Site};
+use super::site::{Kubernetes, PODS, Site};
 
-impl Site {
+impl Site<'_> {
     /// Gives a node a pod that runs its server from the latest template.
     async fn run_updated_pod(&self, id: u64) {
         self.start_pod(id, "True").await;
@@ -27,7 +27,8 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rollout_finishes_after_several_new_pods_were_held() {
     in_sandbox(async |sandbox| {
-        let mut site = Site::new(sandbox).await;
+        let kubernetes = Kubernetes::start(sandbox).await;
+        let mut site = Site::new(&kubernetes).await;
         site.generate(&[1, 2, 3, 4, 5], &[], "").await;
         site.apply("nodes.yaml", "4,5").await;
         site.start_pod(4, "True").await;
@@ -41,13 +42,7 @@ async fn the_rollout_finishes_after_several_new_pods_were_held() {
             site.run_updated_pod(id).await;
         }
 
-        site.apply("rollout.yaml", "").await;
-        let command = site.command_of("pi-rollout").await;
-        let has_its_role = || async {
-            let asked = site.kubectl("auth can-i list jobs --as=system:serviceaccount:pi:pi-rollout");
-            (asked.await.out == "yes\n").then_some(())
-        };
-        eventually("the Job has its permissions", has_its_role).await.unwrap();
+        let command = site.command_of(&site.apply("rollout.yaml", "").await).await;
         site.region.ok(&format!("{command} >job.log 2>&1 &")).await;
 
         // The Job finds the leader while the first restarted pod does not run yet.

@@ -2,14 +2,14 @@
 //! template in the chart's `validate.yaml`, and in CEL in its `protect-ca.yaml`. This file compares
 //! their verdicts. The parent module tests real rotations.
 
-use std::fs;
-
 use pi_cluster_file::stages::Stage::{Active, New, Replaced, Restored, Retired, Spare};
 use pi_cluster_file::stages::{Stage, Stages};
-use pi_e2e::{Exit, eventually};
+use pi_e2e::eventually;
 use serde_json::{Map, Value, json};
 
-use super::Release;
+use super::OUTDATED_SECRETS;
+use crate::kubernetes::region_chart::fixture::Release;
+use crate::kubernetes::region_chart::templates::{SealKeyChange, refuses_seal_keys};
 
 /// The ids of the two keys. The first is the active one before each change.
 const KEYS: [&str; 2] = ["first", "second"];
@@ -27,24 +27,16 @@ fn ca_annotations(stages: &Stages) -> Map<String, Value> {
     KEYS.iter().map(|id| (format!("ca.secrets.pi/{id}"), json!(stages.get(id)))).collect()
 }
 
+/// The `generated` values with the stages `wanted`, for nodes that have other seal keys.
+fn seal_key_change(generated: &Value, present: &Stages, wanted: &Stages) -> SealKeyChange {
+    let mut values = generated.clone();
+    values["sealStages"] = json!(wanted);
+    SealKeyChange { deployed: json!({"sealSecret": "pi-seal-other", "sealStages": present}), wanted: values }
+}
+
 impl Release {
-    /// Helm merges maps, so the generated stages would remain beside those of `--set-json`.
-    fn remove_generated_stages(&self) {
-        let file = self.path("us-central1/values.yaml");
-        let mut values: Value = serde_saphyr::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
-        values["generated"].as_object_mut().unwrap().remove("sealStages").unwrap();
-        fs::write(file, values.to_string()).unwrap();
-    }
-
-    /// Records `present` as the stages of node 1's seal keys, and of the CAs in the Secret `cas`.
+    /// Records `present` as the stages of the CAs in the Secret `cas`.
     async fn record(&self, present: &Stages) {
-        let annotations = json!({
-            "secrets.pi/seal-secret": "pi-seal-other",
-            "secrets.pi/seal-stages": json!(present).to_string(),
-        });
-        let node = format!("/apis/apps/v1/namespaces/{}/statefulsets/pi-node-1", self.namespace);
-        self.kube.patch(&node, &json!({"metadata": {"annotations": annotations}})).await.unwrap();
-
         // The policy accepts any annotations while the content stays the same.
         let patch = json!({"metadata": {"annotations": ca_annotations(present)}});
         self.kube.patch(&format!("{}/cas", self.secrets_path()), &patch).await.unwrap();
@@ -54,22 +46,13 @@ impl Release {
         format!("/api/v1/namespaces/{}/secrets", self.namespace)
     }
 
-    async fn template_refuses(&self, wanted: &Stages) -> bool {
-        let stages = format!("--set-json=generated.sealStages={}", json!(wanted));
-        let ran = self.helm("template", &["--dry-run=server", "--disable-openapi-validation", &stages]).await;
-
-        let is_refused = ran.code != Exit::Success;
-        assert!(!is_refused || ran.err.contains("the values are outdated"), "{ran:?}");
-        is_refused
-    }
-
     async fn policy_refuses(&self, wanted: &Stages) -> bool {
         let patch =
             json!({"metadata": {"annotations": ca_annotations(wanted)}, "stringData": {"ca": "other"}});
         let path = format!("{}/cas?dryRun=All", self.secrets_path());
         let Err(error) = self.kube.patch(&path, &patch).await else { return false };
 
-        assert!(error.to_string().contains("secrets.yaml is outdated"), "{error}");
+        assert!(error.to_string().contains(OUTDATED_SECRETS), "{error}");
         true
     }
 }
@@ -81,7 +64,6 @@ async fn the_programs_the_template_and_the_policy_refuse_the_same_steps() {
     let Some(release) = Release::new().await else { return };
     release.kube.post(&release.secrets_path(), &json!({"metadata": {"name": "cas"}})).await.unwrap();
     release.helm("install", &["--set=protectCa=true"]).await.succeeded();
-    release.remove_generated_stages();
 
     let first_is_active = INACTIVE.map(|second| stages([Some(Active), second]));
     let second_is_active = INACTIVE.map(|first| stages([first, Some(Active)]));
@@ -92,18 +74,20 @@ async fn the_programs_the_template_and_the_policy_refuse_the_same_steps() {
     let is_loaded = || async { release.policy_refuses(&unknown_ca).await.then_some(()) };
     eventually("the API server has loaded the policy", is_loaded).await.unwrap();
 
+    let steps = first_is_active.iter().flat_map(|present| all_wanted.iter().map(move |it| (present, it)));
+    let generated = release.generated();
+    let changes = steps.clone().map(|(present, wanted)| seal_key_change(&generated, present, wanted));
+    let of_template = refuses_seal_keys(changes).await;
+
     let mut disagreements = Vec::new();
-    for present in &first_is_active {
+    for ((present, wanted), template) in steps.zip(of_template) {
+        let programs = present.undone_by(wanted, "key").is_some();
         release.record(present).await;
-        for wanted in &all_wanted {
-            let programs = present.undone_by(wanted, "key").is_some();
-            let template = release.template_refuses(wanted).await;
-            let policy = release.policy_refuses(wanted).await;
-            if (template, policy) != (programs, programs) {
-                disagreements.push(format!(
-                    "{present:?} to {wanted:?}: programs {programs}, template {template}, policy {policy}"
-                ));
-            }
+        let policy = release.policy_refuses(wanted).await;
+        if (template, policy) != (programs, programs) {
+            disagreements.push(format!(
+                "{present:?} to {wanted:?}: programs {programs}, template {template}, policy {policy}"
+            ));
         }
     }
     assert!(disagreements.is_empty(), "the copies do not refuse alike:\n{}", disagreements.join("\n"));
