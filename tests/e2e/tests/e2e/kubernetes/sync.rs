@@ -21,7 +21,7 @@ use pi_e2e::files::write_in;
 use pi_e2e::request::store;
 use pi_e2e::{
     ControlPlane, Exit, KubeNode, Pi, Registry, Supervised, TestCluster, US, eventually, in_sandbox,
-    one_region, shared, tenant,
+    one_node, shared, tenant,
 };
 use serde_json::json;
 
@@ -34,7 +34,7 @@ const IN_POD: &str = r#"mount -t tmpfs none /run && mkdir -p /run/secrets/kubern
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_real_kubelet_pulls_with_the_copy_that_the_service_account_names() {
     in_sandbox(async |sandbox| {
-        let cluster = TestCluster::start("sync-node", one_region).await.unwrap();
+        let cluster = TestCluster::start("sync-node", one_node).await.unwrap();
         let site = Site::new(&cluster, ControlPlane::start(&[]).await.unwrap()).await;
         let node = KubeNode::start(sandbox, &site.kube, None).await.unwrap();
         let registry = Registry::start(&[("bob", "right")]).await.unwrap();

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use pi_e2e::files::root;
 use pi_e2e::sync_pod::Pod;
 use pi_e2e::tokens::{Job, cluster_with};
-use pi_e2e::{CommandOutput, ControlPlane, Exit, Pi, Registry, US, assert_has, eventually};
+use pi_e2e::{ApiRequest, CommandOutput, ControlPlane, Exit, Pi, Registry, US, assert_has, eventually};
 use serde_json::{Value, json};
 
 use super::fixture::{Site, end};
@@ -15,15 +15,31 @@ const IMAGE: &str = "registry.invalid/pi-secrets:1";
 const ADMISSION_POLICIES: [&str; 2] =
     ["--feature-gates=MutatingAdmissionPolicy=true", "--runtime-config=admissionregistration.k8s.io/v1beta1"];
 
-/// Runs helm for the release `pi-sync`. `verb` may have options.
+/// Installs or upgrades the release `pi-sync`. `verb` may have options.
 async fn helm(kube: &ControlPlane, verb: &str, namespace: &str, values: &Value) -> CommandOutput {
+    let verb = format!("{verb} {}", ControlPlane::HELM_WITHOUT_SCHEMAS);
+    with_arguments(&verb, namespace, values, async |args| kube.helm(args).await.unwrap()).await
+}
+
+/// Renders the release `pi-sync` without Kubernetes.
+async fn template(namespace: &str, values: &Value) -> CommandOutput {
+    let run = async |args: &[&str]| ControlPlane::helm_offline(args).await.unwrap();
+    with_arguments("template --kube-version=1.34", namespace, values, run).await
+}
+
+async fn with_arguments(
+    verb: &str,
+    namespace: &str,
+    values: &Value,
+    run: impl AsyncFnOnce(&[&str]) -> CommandOutput,
+) -> CommandOutput {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), values.to_string()).unwrap();
     let chart = root().join("deploy/helm/pi-sync");
 
     let mut args: Vec<&str> = verb.split(' ').collect();
     args.extend(["pi-sync", chart.to_str().unwrap(), "-n", namespace, "-f", file.path().to_str().unwrap()]);
-    kube.helm(&args).await.unwrap()
+    run(&args).await
 }
 
 /// Stores a credential's file in a Secret, as the guide does.
@@ -50,8 +66,13 @@ async fn with_a_key_the_sync_reaches_only_its_namespaces_and_its_copies_outlast_
     site.await_pull_secrets(&prod, &["other", "regcred"]).await;
     site.delete("other").await;
     site.await_gone(&prod, "other").await;
-    assert!(!sync.output().contains("polling"), "{}", sync.output());
     end(sync).await;
+
+    let user = format!("system:serviceaccount:{home}:pi-sync");
+    let requests = site.kube.requests_of(&user);
+    let watches_secrets =
+        |it: &ApiRequest| it.verb == "watch" && it.code == 200 && it.uri.contains("/secrets");
+    assert!(requests.iter().any(watches_secrets), "the sync polls: {requests:#?}");
 
     // With 0, an account loses the names of earlier deletions, and those of new ones.
     site.await_pull_secrets(&prod, &["other", "regcred"]).await;
@@ -64,7 +85,7 @@ async fn with_a_key_the_sync_reaches_only_its_namespaces_and_its_copies_outlast_
     site.await_pull_secrets(&prod, &["regcred"]).await;
     end(sync).await;
 
-    let account = format!("--as=system:serviceaccount:{home}:pi-sync");
+    let account = format!("--as={user}");
     for request in [["list", "secrets", &home], ["patch", "serviceaccounts/other", &prod]] {
         let [verb, resource, namespace] = request;
         let ran = site.kube.kubectl(&["auth", "can-i", verb, resource, "-n", namespace, &account]).await;
@@ -134,7 +155,7 @@ async fn rendered_and_without_a_key_it_gives_the_pods_of_a_new_namespace_their_p
         "admission": {"pullSecrets": ["regcred"]},
     });
     site.kube.create_namespace("gitops", &[]).await.unwrap();
-    let rendered = helm(&site.kube, "template --kube-version=1.34", "gitops", &values).await.succeeded();
+    let rendered = template("gitops", &values).await.succeeded();
     apply(&site, &rendered).await;
 
     // The API server loads a policy with a delay. No sync runs yet.
@@ -202,9 +223,11 @@ async fn apply(site: &Site, manifests: &str) {
     site.kube.kubectl(&["apply", "--server-side", "-f", file.to_str().unwrap()]).await.unwrap().succeeded();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
-    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    if let Some(reason) = ControlPlane::skip_reason() {
+        return pi_test_report::skip(reason);
+    }
     let job = json!({"name": "a", "registry": "registry.invalid", "helper": "local"});
     let key = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\nhidden";
     for (changes, expected) in [
@@ -225,7 +248,7 @@ async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
     ] {
         let mut values = json!({"image": IMAGE, "namespaces": ["prod"]});
         values.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-        let ran = helm(&kube, "template", "pi-sync", &values).await;
+        let ran = template("pi-sync", &values).await;
         assert!(
             ran.code != Exit::Success && ran.err.contains(expected) && !ran.err.contains("hidden"),
             "{changes}: {ran:?}"
@@ -233,15 +256,17 @@ async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn regions_and_gateways_are_lists_or_texts_with_commas() {
-    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    if let Some(reason) = ControlPlane::skip_reason() {
+        return pi_test_report::skip(reason);
+    }
     for connection in [
         json!({"region": ["us", "eu"], "server": ["b.invalid:1", "a.invalid:1"]}),
         json!({"region": "us,eu", "server": "b.invalid:1,a.invalid:1"}),
     ] {
         let values = json!({"image": IMAGE, "namespaces": ["prod"], "connection": connection});
-        let rendered = helm(&kube, "template", "pi-sync", &values).await.succeeded();
+        let rendered = template("pi-sync", &values).await.succeeded();
         assert_has(&rendered, &["- --region=us,eu\n", r#"PI_SERVER, value: "b.invalid:1,a.invalid:1""#]);
     }
 }
@@ -270,9 +295,11 @@ async fn an_upgrade_keeps_the_old_pod_and_deletes_neither_sync_nor_jobs_in_silen
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn labels_placement_and_an_existing_account_reach_the_rendered_objects() {
-    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    if let Some(reason) = ControlPlane::skip_reason() {
+        return pi_test_report::skip(reason);
+    }
     let values = json!({
         "enabled": true,
         "image": IMAGE,
@@ -283,12 +310,8 @@ async fn labels_placement_and_an_existing_account_reach_the_rendered_objects() {
         "serviceAccount": {"create": false, "name": "existing"},
         "podMonitor": {"enabled": true, "labels": {"release": "prometheus"}},
     });
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(file.path(), helm(&kube, "template", "pi-sync", &values).await.succeeded()).unwrap();
-    let convert = ["annotate", "--local", "-o", "json", "-f", file.path().to_str().unwrap(), "a=b"];
-    let text = kube.kubectl(&convert).await.unwrap().succeeded();
-    let objects = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
-    let objects = Vec::from_iter(objects.map(|object| object.unwrap()));
+    let text = template("pi-sync", &values).await.succeeded();
+    let objects: Vec<Value> = serde_saphyr::from_multiple(&text).unwrap();
     let find = |kind: &str| objects.iter().find(|it| it["kind"] == kind);
 
     assert!(objects.iter().all(|it| it["metadata"]["labels"]["team"] == "web"), "{text}");

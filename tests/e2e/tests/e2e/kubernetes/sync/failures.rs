@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use pi_client::KeyFile;
 use pi_dev::{Role, reserve_address};
 use pi_e2e::monitoring::assert_matches_reference;
-use pi_e2e::{ControlPlane, Exit, Pi, TestCluster, US, eventually, one_node, one_region, pi_region, tenant};
+use pi_e2e::{ControlPlane, Exit, Pi, TestCluster, US, eventually, one_node, pi_region, tenant};
 use serde_json::json;
 
 use super::fixture::{Site, await_monitored, data, end, secret_path};
@@ -17,7 +17,7 @@ use super::fixture::{Site, await_monitored, data, end, secret_path};
 async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {
     let Some(kube) = ControlPlane::shared_or_skip().await else { return };
     let two_gateways = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
+        one_node(spec);
         spec.gateways = 2;
     };
     let mut cluster = TestCluster::start("sync-cut-off", two_gateways).await.unwrap();
@@ -156,9 +156,9 @@ async fn an_immutable_copy_stays_while_kubernetes_would_refuse_its_replacement()
     site.kube.post(&quotas, &json!({"metadata": {"name": "none"}, "spec": {"hard": none}})).await.unwrap();
     let status = json!({"status": {"hard": none, "used": none}});
     site.kube.patch(&format!("{quotas}/none/status"), &status).await.unwrap();
-    let probe = ["create", "secret", "generic", "probe", "--dry-run=server", "-n", &prod];
-    let is_refused =
-        || async { (site.kube.kubectl(&probe).await.unwrap().code != Exit::Success).then_some(()) };
+    let (secrets, probe) =
+        (format!("/api/v1/namespaces/{prod}/secrets?dryRun=All"), json!({"metadata": {"name": "probe"}}));
+    let is_refused = || async { site.kube.post(&secrets, &probe).await.err() };
     eventually("the quota applies", is_refused).await.unwrap();
 
     site.update("regcred", "new").await;
@@ -171,6 +171,7 @@ async fn an_immutable_copy_stays_while_kubernetes_would_refuse_its_replacement()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_webhook_that_hangs_for_one_secret_delays_no_other() {
+    const FAILED: &str = "error:";
     let Some((_cluster, site)) = Site::shared().await else { return };
     let prod = site.namespace("prod").await;
     site.create("a", "first").await;
@@ -206,10 +207,11 @@ async fn a_webhook_that_hangs_for_one_secret_delays_no_other() {
     };
     site.update("b", "second").await;
     site.await_copy(&prod, "b", "second").await;
-    assert!(!sync.output().contains("error:"), "`a` must still be waiting: {}", sync.output());
+    assert!(!sync.output().contains(FAILED), "`a` must still be waiting: {}", sync.output());
 
     drop((call, silent));
     sync.await_logged("secret/a: Kubernetes returned 500").await;
+    assert!(sync.output().contains(FAILED), "{}", sync.output());
     await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 1").await;
     site.kube.delete(&format!("{webhooks}/{}", site.name)).await.unwrap();
     site.await_copy(&prod, "a", &round.to_string()).await;
@@ -253,14 +255,15 @@ async fn a_replaced_credential_file_is_used_unless_it_is_of_another_tenant() {
     site.create_credential("next", &site.name).await;
     let sync = site.sync(&[&prod], &[]);
     sync.await_logged("in sync with us-central1 (1 secret)").await;
+    let first = site.await_copy(&prod, "regcred", "first").await;
 
     std::fs::rename(site.file("other"), site.file("credential")).unwrap();
     site.operator.ok(&["credential", "disable", &key, "-r", US]).await;
     sync.await_logged("the new credential is for tenant other-").await;
     std::fs::rename(site.file("next"), site.file("credential")).unwrap();
     site.update("regcred", "second").await;
-    site.await_copy(&prod, "regcred", "second").await;
-    assert!(!sync.output().contains("deleted"), "{}", sync.output());
+    let second = site.await_copy(&prod, "regcred", "second").await;
+    assert_eq!(second["metadata"]["uid"], first["metadata"]["uid"], "the copy was deleted meanwhile");
     end(sync).await;
 
     // At the start, a refused credential ends the command.

@@ -66,7 +66,7 @@ impl Site {
         let values = ["--set=image=unused", "--set=namespaces={default:*}"];
         let template =
             ["template", "pi-sync", &chart, "--show-only=templates/rbac.yaml", values[0], values[1]];
-        let rendered = self.kube.helm(&template).await.unwrap().succeeded();
+        let rendered = ControlPlane::helm_offline(&template).await.unwrap().succeeded();
         let objects: Vec<Value> = serde_saphyr::from_multiple(&rendered).unwrap();
         let of_chart = objects.iter().find(|object| object["kind"] == "ClusterRole").unwrap();
         let (namespaces, others): (Vec<_>, Vec<_>) = of_chart["rules"]
@@ -78,14 +78,7 @@ impl Site {
         let role = |name: &str, rules: Vec<&Value>| json!({"apiVersion": of_chart["apiVersion"], "kind": "ClusterRole", "metadata": {"name": name}, "rules": rules});
         let home = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "pi-sync"}});
         let items = [home, role("pi-sync", others), role("pi-sync-namespaces", namespaces)];
-        let file = self.file("roles.json");
-        std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())
-            .unwrap();
-        self.kube
-            .kubectl(&["apply", "--server-side", "-f", file.to_str().unwrap()])
-            .await
-            .unwrap()
-            .succeeded();
+        self.kube.apply(&items.map(|item| item.to_string()).join("\n---\n")).await.unwrap();
     }
 
     pub fn file(&self, name: &str) -> PathBuf {

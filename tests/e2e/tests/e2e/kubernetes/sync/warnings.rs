@@ -8,8 +8,12 @@ use serde_json::json;
 
 use super::fixture::{Site, end, secret_path};
 
+/// The annotation that lists a secret's personal logins.
+const PERSONAL_LOGINS: &str = "secrets.pi/personal-logins";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_copy_that_is_left_behind_gets_one_warning_and_stays() {
+    const WARNING: &str = "this sync does not update this copy";
     let Some((_cluster, site)) = Site::shared().await else { return };
     site.grant("pi-sync", None).await;
     site.create("regcred", "first").await;
@@ -22,7 +26,7 @@ async fn each_copy_that_is_left_behind_gets_one_warning_and_stays() {
     for namespace in &namespaces {
         site.await_copy(namespace, "regcred", "first").await;
     }
-    assert!(!sync.output().contains("does not update"), "{}", sync.output());
+    assert!(!sync.output().contains(WARNING), "{}", sync.output());
     end(sync).await;
 
     let [moved, unlabelled, dropped, kept] = &namespaces[..] else { unreachable!() };
@@ -40,8 +44,7 @@ async fn each_copy_that_is_left_behind_gets_one_warning_and_stays() {
         (dropped, "its namespace does not match --namespaces"),
         (kept, "its secret is not in Pi"),
     ] {
-        let warning =
-            format!("{namespace}: secret/regcred: this sync does not update this copy, because {cause}");
+        let warning = format!("{namespace}: secret/regcred: {WARNING}, because {cause}");
         sync.await_logged(&warning).await;
         site.kube
             .patch(&secret_path(namespace, "regcred"), &json!({"metadata": {"labels": {"a": "b"}}}))
@@ -52,7 +55,7 @@ async fn each_copy_that_is_left_behind_gets_one_warning_and_stays() {
     site.create("later", "first").await;
     site.await_copy(kept, "later", "first").await;
     let log = sync.output();
-    let warnings = log.lines().filter(|line| line.contains(&site.name) && line.contains("does not update"));
+    let warnings = log.lines().filter(|line| line.contains(&site.name) && line.contains(WARNING));
     assert_eq!(warnings.count(), 4, "{log}");
     end(sync).await;
 }
@@ -113,7 +116,7 @@ async fn a_secret_with_other_logins_is_copied_without_the_personal_one() {
 
     let export = ["secret", "get", "alice", "--reveal", "-o", "kubernetes"];
     let exported = Pi::with_config(site.file("credential")).ok(&export).await;
-    assert!(exported.out.contains(&expected) && !exported.out.contains("personal-logins"), "{exported:#?}");
+    assert!(exported.out.contains(&expected) && !exported.out.contains(PERSONAL_LOGINS), "{exported:#?}");
 
     // After a logout from the other registry, the copy must not get the remaining login.
     store_logins(json!({"registry.example.com": hers})).await;
@@ -123,7 +126,7 @@ async fn a_secret_with_other_logins_is_copied_without_the_personal_one() {
 }
 
 async fn mark_as_personal(site: &Site, name: &str) {
-    let entries = [("secrets.pi/personal-logins".to_owned(), "registry.example.com".to_owned())].into();
+    let entries = [(PERSONAL_LOGINS.to_owned(), "registry.example.com".to_owned())].into();
     let annotations = Some(secrets::StringMap { entries });
     let request = secrets::UpdateRequest { name: name.to_owned(), annotations, ..Default::default() };
     site.pi.update(request, CallOptions::default()).await.unwrap();
