@@ -56,9 +56,10 @@ pub enum Error {
     NoSpaceToRewrite { path: PathBuf, needed_mib: u64, free_mib: u64 },
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// An earlier write failed, so nothing more is written.
-    #[error("storage is read-only because an earlier write failed. Restart this node")]
-    Poisoned,
+    /// An earlier write failed, so nothing more is written. `first` is that write's error with its
+    /// cause, because the node may report this error instead, as its reason for stopping.
+    #[error("storage is read-only until this node restarts, because an earlier write failed: {first}")]
+    Poisoned { first: String },
     /// The marker file, which names the owner, is missing: never formatted, wiped, not mounted, or
     /// a wrong path.
     #[error(
@@ -121,7 +122,7 @@ pub enum Error {
 
 /// A part of a cause's message, and the operator's remedy. The text is matched because RocksDB
 /// reports the system's error only as text.
-const REMEDIES: [(&str, &str); 4] = [
+const REMEDIES: [(&str, &str); 6] = [
     (
         "No space left on device",
         "; the disk is full. Free up disk space and restart the node. No data was lost \
@@ -129,6 +130,9 @@ const REMEDIES: [(&str, &str); 4] = [
     ),
     ("Read-only file system", DISK_FAILS),
     ("Input/output error", DISK_FAILS),
+    // RocksDB's errors for a thread that uses the write-ahead log just after another one has failed.
+    ("Writer has previous error", DISK_FAILS),
+    ("Seen error. Skip writing buffer", DISK_FAILS),
     (
         "Corruption: ",
         "; the database is damaged, so this node's data cannot be trusted. Keep the directory for \
@@ -149,6 +153,14 @@ impl Error {
     pub(crate) fn corrupt(place: impl Display, why: impl Display) -> Self {
         Error::Corrupt { place: place.to_string(), why: why.to_string() }
     }
+
+    /// The message, followed by that of its cause.
+    pub(crate) fn with_cause(&self) -> String {
+        match std::error::Error::source(self) {
+            Some(cause) => format!("{self}: {cause}"),
+            None => self.to_string(),
+        }
+    }
 }
 
 impl From<Error> for io::Error {
@@ -161,7 +173,7 @@ impl From<Error> for io::Error {
                 _ => Other,
             },
             Error::Corrupt { .. } | Error::BelowHighWater { .. } | Error::LostSynced { .. } => InvalidData,
-            Error::Poisoned => Other,
+            Error::Poisoned { .. } => Other,
             Error::NoSpaceToRewrite { .. } => StorageFull,
             Error::Locked { .. } => ResourceBusy,
             // The remaining errors mean that a call broke the rules of `Store`, or named the wrong

@@ -207,6 +207,8 @@ impl RocksStore {
 
     /// Makes every later write fail, as a failed sync does.
     pub(crate) fn fail_next_writes(&self) {
-        let _ = self.database.poison_on_error::<()>(Err(crate::error::Error::Poisoned));
+        let source = io::Error::other("Read-only file system");
+        let error = crate::error::Error::File { action: "sync", path: "file".into(), source };
+        let _ = self.database.poison_on_error::<()>(Err(error));
     }
 }

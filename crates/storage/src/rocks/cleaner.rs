@@ -39,8 +39,7 @@ impl Cleaner {
         let shared = Arc::clone(database);
         let thread = thread::Builder::new().name("log-cleaner".to_owned());
         let running = thread.spawn(move || {
-            // Log the cause here. The next write fails and stops the node, but its error lacks the
-            // cause.
+            // The next write fails and stops the node, but an idle node may not write for long.
             if let Err(error) = shared.poison_on_error(delete(&shared, purged)) {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
                 tracing::error!(%error, cause, "cannot free the disk space of purged Raft log entries");

@@ -6,8 +6,8 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{RecursiveRwLock, RecursiveRwLockReadGuard};
 use pi_state::{Fatal, Read, Visit};
@@ -61,8 +61,8 @@ pub(super) struct Database {
     /// The number of the current state. Write-locked during a switch, so that no view combines the
     /// old column family with the new meta values.
     state: RecursiveRwLock<u64>,
-    /// Set after a failed write. All later writes are refused.
-    poisoned: AtomicBool,
+    /// The error of the first failed write, with its cause. All later writes are refused.
+    poisoned: OnceLock<String>,
     /// The highest RocksDB sequence number that is known to be durable.
     synced: AtomicU64,
     /// Dropped last, so that the directory stays locked until the database is closed.
@@ -72,7 +72,7 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn new(db: Db, setup: Setup, layout: &Layout, lock: Option<File>) -> Self {
         let state = RecursiveRwLock::new(FIRST_STATE);
-        let poisoned = AtomicBool::new(false);
+        let poisoned = OnceLock::new();
         // RocksDB flushes the replayed data when it opens, so everything is durable.
         let synced = AtomicU64::new(db.latest_sequence_number());
         Database { db, setup, layout: layout.clone(), state, poisoned, synced, _lock: lock }
@@ -126,9 +126,7 @@ impl Database {
     /// Writes a batch. After a failure all writes are refused: the disk's content is unknown, and a
     /// later successful sync would prove nothing about the failed one.
     pub(super) fn write(&self, action: &'static str, mut batch: WriteBatch, mode: Durability) -> Result<()> {
-        if self.poisoned.load(Ordering::Acquire) {
-            return Err(Error::Poisoned);
-        }
+        self.check_not_poisoned()?;
         put_synced(&mut batch, self.synced.load(Ordering::Acquire));
         // Sync separately. With `set_sync`, RocksDB syncs inside its writer queue, so the state's
         // unsynced batches would wait for every fsync of the log.
@@ -141,9 +139,7 @@ impl Database {
 
     /// Makes everything written so far durable.
     pub(super) fn sync(&self) -> Result<()> {
-        if self.poisoned.load(Ordering::Acquire) {
-            return Err(Error::Poisoned);
-        }
+        self.check_not_poisoned()?;
         // Read before the sync, which may not cover concurrent writes.
         let written = self.db.latest_sequence_number();
         self.poison_on_error(self.db.flush_wal(true).map_err(self.failed_to("sync the write-ahead log")))?;
@@ -153,7 +149,14 @@ impl Database {
 
     /// Makes all later writes fail if `result` is an error.
     pub(super) fn poison_on_error<T>(&self, result: Result<T>) -> Result<T> {
-        result.inspect_err(|_| self.poisoned.store(true, Ordering::Release))
+        result.inspect_err(|error| _ = self.poisoned.set(error.with_cause()))
+    }
+
+    fn check_not_poisoned(&self) -> Result<()> {
+        match self.poisoned.get() {
+            Some(first) => Err(Error::Poisoned { first: first.clone() }),
+            None => Ok(()),
+        }
     }
 
     /// Reads the newest meta value, checks its checksum and decodes it.

@@ -219,13 +219,31 @@ fn damaged_meta_values_are_found() {
 }
 
 #[test]
+fn an_error_that_only_follows_another_threads_failure_has_a_remedy_too() {
+    for (cause, remedy) in [
+        ("IO error: Writer has previous error.", "the disk is not writable"),
+        ("IO error: Seen error. Skip writing buffer.", "the disk is not writable"),
+        ("IO error: While appending to file: 000021.log: No space left on device", "the disk is full"),
+    ] {
+        let error = Error::File { action: "sync", path: "file".into(), source: std::io::Error::other(cause) };
+        assert!(error.to_string().starts_with(&format!("file: cannot sync; {remedy}. ")), "{error}");
+    }
+}
+
+#[test]
 fn all_writes_fail_after_a_failed_write() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=1);
     store.fail_next_writes();
     let message = store.append(&[record_of(1, 2, 10)]).unwrap_err().to_string();
-    assert!(message.contains("Restart this node"), "{message}");
+    assert_eq!(
+        message,
+        "storage is read-only until this node restarts, because an earlier write failed: file: cannot sync; \
+         the disk is not writable. Fix the disk and restart the node, or replace the node in the cluster \
+         file, or without one with `pi cluster replace-node` \
+         (/usr/share/doc/pi-secrets/reference/alarms.md#a-disk-fails): Read-only file system"
+    );
     store.save_vote(&Vote::new(1, 1)).unwrap_err();
     store.commit(&Default::default(), log_id(1, 1), &Default::default()).unwrap_err();
     assert_eq!(store.log_bounds().unwrap().last, Some(log_id(1, 1)));
