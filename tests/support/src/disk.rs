@@ -61,7 +61,6 @@ impl Disk {
         // The detach takes effect on last close.
         run(Command::new("losetup").arg("--detach").arg(&device))?;
 
-        fs::create_dir_all(at)?;
         let disk = Self { device, _held: held, mount: at.to_owned(), cluster_dir: None };
         disk.attach()?;
         Ok(disk)
@@ -125,7 +124,7 @@ impl Disk {
 
     /// Runs `e2fsck` and remounts the disk. No process may have files open on it.
     pub fn repair(&self) -> Result<()> {
-        self.run("umount", &[])?;
+        self.unmount()?;
         // Exit code 1 means that errors were corrected.
         let checked = Command::new("e2fsck").arg("-fp").arg(&self.device).output()?;
         ensure!(checked.status.code().is_some_and(|code| code <= 1), "{checked:?}");
@@ -150,7 +149,7 @@ impl Disk {
     /// Remounts the disk after a power cut. Waits briefly for processes to close their files on it.
     pub async fn restore_power(&self) -> Result<()> {
         let mut left = 100;
-        while let Err(error) = self.run("umount", &[]) {
+        while let Err(error) = self.unmount() {
             left -= 1;
             ensure!(left > 0, "{error:#}");
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -167,7 +166,15 @@ impl Disk {
         self.mount.with_extension("kept")
     }
 
+    /// Unmounts the disk in all mount namespaces. One that a concurrent test has created meanwhile
+    /// has a copy of the mount, which keeps the file system open until the mount point is removed.
+    fn unmount(&self) -> Result<()> {
+        self.run("umount", &[])?;
+        Ok(fs::remove_dir(&self.mount)?)
+    }
+
     fn attach(&self) -> Result<()> {
+        fs::create_dir_all(&self.mount)?;
         run(Command::new("mount").args(["-o", "errors=remount-ro"]).args([&self.device, &self.mount]))
             .map(drop)
     }
@@ -194,9 +201,33 @@ impl Drop for Disk {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
+    use std::io::{Read as _, Write as _};
+    use std::process::Stdio;
 
     use super::*;
+
+    #[test]
+    fn a_disk_is_repaired_while_another_mount_namespace_has_a_copy_of_its_mount() {
+        if let Some(reason) = Disk::skip_reason() {
+            return pi_test_report::skip(reason);
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let at = dir.path().join("disk");
+        let disk = Disk::mount(&at, 16).unwrap();
+
+        // The shell reports that its namespace exists, and then runs until its input ends.
+        let mut other = Command::new("unshare");
+        other.args(["--mount", "sh", "-c", "echo; cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut other = other.spawn().unwrap();
+        other.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+        disk.fail().unwrap();
+        fs::write(at.join("file"), "text").unwrap_err();
+        let repaired = disk.repair();
+        other.wait().unwrap();
+        repaired.unwrap();
+        fs::write(at.join("file"), "text").unwrap();
+    }
 
     #[tokio::test]
     async fn a_power_cut_loses_only_unsynced_data() {
