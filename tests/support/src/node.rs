@@ -179,6 +179,11 @@ impl Fake {
         self.state.lock().seen.clone()
     }
 
+    /// The number of calls so far. Unlike [`Self::seen`], it stays cheap with thousands of them.
+    pub fn calls(&self) -> usize {
+        self.state.lock().seen.len()
+    }
+
     /// The ids of the applied requests.
     pub fn applied(&self) -> Vec<String> {
         self.state.lock().applied.iter().cloned().collect()

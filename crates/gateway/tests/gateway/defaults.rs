@@ -6,7 +6,7 @@ use pi_proto::reason;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, WatchRequest};
 use pi_test_support::node::{Act, Fake};
-use pi_test_support::until;
+use pi_test_support::{ignore_pauses, until};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -14,10 +14,11 @@ use tonic::{Code, Status};
 use crate::support::{Gateway, assert_refused, create, with_token};
 
 /// No request ends during a test.
-const NO_TIMEOUTS: [(&str, &str); 3] = [
+const NO_TIMEOUTS: [(&str, &str); 4] = [
     ("limits.deadline_default_ms", "600000"),
     ("limits.deadline_max_ms", "600000"),
     ("nodes.silent_after_ms", "60000"),
+    ("nodes.keepalive_ms", "600000"),
 ];
 
 /// Sends requests until `count` are open at `node`, which answers with `act`. `send` gets a new
@@ -42,7 +43,13 @@ where
         for _ in 0..((count - open.len()) / 4).clamp(1, 128) {
             open.spawn(send(raw.clone(), open.len().to_string()));
         }
-        until("the requests reach the node", async || node.seen().len() == open.len()).await;
+        let have_arrived = async || {
+            if let Some(ended) = open.try_join_next() {
+                panic!("a request ended while {} were open: {ended:?}", open.len());
+            }
+            node.calls() == open.len()
+        };
+        until("the requests reach the node", have_arrived).await;
     }
     open
 }
@@ -52,6 +59,7 @@ async fn assert_limit<F>(limit: usize, act: Act, send: impl Fn(SecretsClient<Cha
 where
     F: Future<Output = Status> + Send + 'static,
 {
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &NO_TIMEOUTS).await;
     let mut open = open_requests(&gateway, &node, limit, act, &send).await;
@@ -94,6 +102,7 @@ async fn a_region_takes_its_default_number_of_streams() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_gateway_takes_its_default_number_of_requests() {
+    ignore_pauses();
     let Limits { requests_max, requests_per_region_max: per_region, .. } = Limits::default();
     let mut nodes = Vec::new();
     for region in ["idle", "eu", "us", "asia", "africa"] {
