@@ -8,6 +8,7 @@ use pi_proto::nodes::v1::RegisterRequest;
 use pi_proto::pods::v1::{self as pods, Phase, Pod};
 use pi_proto::secrets::v1::{AccessImageRequest, CreateRequest, DeleteRequest};
 use pi_raft::store::Store as _;
+use pi_types::limits::FEED_EVENTS_PER_TENANT_MAX;
 
 use crate::harness::*;
 
@@ -86,22 +87,6 @@ async fn restart_and_settle(node: Harness, secrets: usize) -> Harness {
 #[tokio::test]
 async fn a_pull_reads_only_its_own_namespace() {
     let node = with_secrets().await;
-    assert_eq!(pull(&node, "small", "app").await, "own");
-    assert_eq!(pull(&node, "large", "399-app").await, "s399");
-
-    // More changes than the tenant's feed holds.
-    const DELETED: usize = 130;
-    for_each(DELETED, async |number| {
-        let request = DeleteRequest { namespace: "large".into(), ..delete_request(&format!("s{number}")) };
-        node.secrets().delete(tenant("acme", request)).await.unwrap()
-    })
-    .await;
-    let after_deletions = reads(&node, async { assert_eq!(pull(&node, "small", "app").await, "own") }).await;
-    assert!(after_deletions < READS_MAX, "{after_deletions} records");
-    let of_large = reads(&node, async { assert_eq!(pull(&node, "large", "399-app").await, "s399") }).await;
-    assert!(of_large < READS_MAX, "the deletions have discarded the index: {of_large} records");
-
-    let node = restart_and_settle(node, MANY + 1 - DELETED).await;
     let after_restart = reads(&node, async { assert_eq!(pull(&node, "small", "app").await, "own") }).await;
     assert!(after_restart < READS_MAX, "{after_restart} records");
 
@@ -109,6 +94,30 @@ async fn a_pull_reads_only_its_own_namespace() {
     assert_eq!(pull(&node, "large", "399-app").await, "s399");
     let later = reads(&node, async { assert_eq!(pull(&node, "large", "130-app").await, "s130") }).await;
     assert!(later < READS_MAX, "{later} records");
+}
+
+#[tokio::test]
+async fn the_index_for_pulls_follows_more_deletions_than_the_feed_holds() {
+    const DELETED: usize = FEED_EVENTS_PER_TENANT_MAX as usize + 2;
+    let node = with_secrets().await;
+    assert_eq!(pull(&node, "small", "app").await, "own");
+    assert_eq!(pull(&node, "large", "399-app").await, "s399");
+
+    for_each(DELETED, async |number| {
+        let request = DeleteRequest { namespace: "large".into(), ..delete_request(&format!("s{number}")) };
+        node.secrets().delete(tenant("acme", request)).await.unwrap()
+    })
+    .await;
+    for (namespace, path, user) in [("small", "app", "own"), ("large", "399-app", "s399")] {
+        let read = reads(&node, async { assert_eq!(pull(&node, namespace, path).await, user) }).await;
+        assert!(read < READS_MAX, "the deletions have discarded the index of {namespace}: {read} records");
+    }
+
+    // A new secret is warned of each indexed one for the same path, so of no deleted one.
+    for (number, warnings) in [(0, 0), (DELETED - 1, 0), (DELETED, 1)] {
+        let found = create(&node, "large", &format!("new{number}"), &format!("{number}-app")).await;
+        assert_eq!(found.len(), warnings, "s{number}: {found:?}");
+    }
 }
 
 #[tokio::test]
