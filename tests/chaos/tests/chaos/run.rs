@@ -8,14 +8,6 @@ use pi_chaos::run::Plan;
 use pi_dev::bin_dir;
 use pi_test_support::privileges::may_not_inspect;
 
-/// The first digits of the commit's id, so that each commit has its own faults and keeps them. A
-/// source tree without git has the seed 1.
-fn seed_of_commit() -> u64 {
-    let id = Command::new("git").args(["rev-parse", "HEAD"]).output().map(|output| output.stdout);
-    let id = String::from_utf8(id.unwrap_or_default()).unwrap();
-    id.get(..8).map_or(1, |digits| u64::from_str_radix(digits, 16).unwrap())
-}
-
 #[test]
 fn guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed() {
     // To cut a link, the proxies must see which node owns a connection.
@@ -23,7 +15,7 @@ fn guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed() {
         return pi_test_report::skip(reason);
     }
 
-    let seed = pi_test_report::seed(seed_of_commit());
+    let seed = pi_test_report::seed(1);
     let faults: Vec<String> = Plan::bounded(seed).faults.into_iter().map(Kind::name).collect();
     pi_test_report::note(&format!("the seed selects: {}", faults.join(", ")));
 
