@@ -22,6 +22,13 @@ async fn interpreter() -> Option<PathBuf> {
         .ok()
 }
 
+/// Lets Python keep the packages' bytecode, because compiling them is most of a short run.
+fn python_command(python: &Path) -> Command {
+    let mut command = Command::new(python);
+    command.env_remove("PYTHONDONTWRITEBYTECODE");
+    command
+}
+
 /// A service config that makes 3 attempts of every method after these codes.
 fn retrying(codes: &[&str]) -> String {
     let policy = json!({"maxAttempts": 3, "initialBackoff": "0.01s", "maxBackoff": "0.01s",
@@ -32,7 +39,7 @@ fn retrying(codes: &[&str]) -> String {
 
 /// Runs `retries.py`. Returns the status code and the number of attempts, such as `OK 2`.
 async fn call(python: &Path, arguments: &[&str]) -> String {
-    let mut command = Command::new(python);
+    let mut command = python_command(python);
     command.arg(root().join("tests/e2e/tests/python/retries.py")).args(arguments);
     output_of(command).await.unwrap().succeeded().trim().to_owned()
 }
@@ -69,7 +76,7 @@ async fn a_generated_python_client_signs_creates_reads_and_watches() {
     let cluster = shared().await.unwrap();
     let keys = cluster.tenant_keys(&tenant("python")).await.unwrap();
     let generated = tempfile::tempdir().unwrap();
-    let mut command = Command::new(python);
+    let mut command = python_command(&python);
     command
         .arg(root().join("tests/e2e/tests/python/client.py"))
         .arg(root().join("proto").canonicalize().unwrap())
@@ -193,7 +200,7 @@ async fn the_example_of_the_manual_works_while_its_first_gateway_is_frozen_or_de
         std::fs::write(dir.path().join(name), rest.split_once("\nEND\n").unwrap().0).unwrap();
     }
     let run = async |arguments: &[&str]| {
-        let mut command = Command::new(&python);
+        let mut command = python_command(&python);
         command.args(arguments).current_dir(dir.path()).env("PYTHONPATH", dir.path());
         output_of(command).await.unwrap().succeeded()
     };
