@@ -8,6 +8,7 @@ use pi_proto::reason;
 use pi_proto::secrets::v1::GetRequest;
 use pi_test_support::ignore_pauses;
 use pi_test_support::node::{Act, Fake};
+use pi_types::phrases::{NO_CHANGE, NO_CHANGE_BY_ATTEMPT, NO_CHANGE_CLAUSE};
 use tonic::Status;
 
 use crate::support::{DEADLINE, client_of, named, within};
@@ -79,6 +80,7 @@ async fn a_change_whose_retry_is_unanswered_has_an_unknown_outcome() {
 
         let error = client_of(&[gateway.address]).create(named("a"), within(1_000)).await.unwrap_err();
         assert!(matches!(error, Error::Unknown { .. }), "{error}");
-        assert!(!error.to_string().contains("nothing"), "{error}");
+        let claims = [NO_CHANGE, NO_CHANGE_BY_ATTEMPT, NO_CHANGE_CLAUSE];
+        assert!(!claims.iter().any(|claim| error.to_string().contains(claim)), "{error}");
     }
 }

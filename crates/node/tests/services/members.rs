@@ -283,9 +283,11 @@ async fn a_node_of_another_raft_group_is_blamed_whether_its_group_is_older_or_ne
 
         let details = refusal(add_step(&nodes, &add_request(&other)).await);
         assert_eq!(details.reason.as_deref(), Some("NODE_NOT_READY"));
-        let blame = format!("node {id} at {address} already has the data of another Raft group");
-        assert!(details.message.contains(&blame), "{}", details.message);
-        assert!(!details.message.contains("Stop node"), "{}", details.message);
+        let expected = format!(
+            "region {REGION}: node {id} at {address} already has the data of another Raft group. A new node \
+             needs an empty data directory and a new id (`pi cluster add-node -r {REGION}`)"
+        );
+        assert_eq!(details.message, expected);
     }
 }
 
@@ -303,8 +305,12 @@ async fn a_member_does_not_move_to_a_node_of_another_raft_group() {
         ..MoveNodeRequest::default()
     };
     let message = refusal(leader.members().move_node(operator(request)).await).message;
-    assert!(message.contains(&format!("so it is not this region's node {node_id}")), "{message}");
-    assert!(!message.contains("Stop node"), "{message}");
+    let expected = format!(
+        "region {REGION}: the node at {} has the data of another Raft group, so it is not this region's node \
+         {node_id}. Check the address, and that node's data directory",
+        other.member.raft_address
+    );
+    assert_eq!(message, expected);
 }
 
 #[tokio::test]

@@ -208,7 +208,8 @@ fn assert_lost_keys_are_detected(state: &MemoryState) {
             })
             .collect();
         let error = check::check(&fitted).expect_err("lost");
-        assert!(!error.to_string().contains("digest"), "{error}");
+        let of_wrong_digest = check::check(&without).expect_err("the digest differs");
+        assert_ne!(error.to_string(), of_wrong_digest.to_string());
     }
 }
 

@@ -11,6 +11,10 @@ use serde_json::json;
 use super::mock::{Image, digest};
 use super::{LOGIN, Machine, PASSWORD, pull, secret, secret_with};
 
+/// Advice that only some failures may give.
+const CHECK_PASSWORD: &str = "password";
+const CHECK_NAME: &str = "Check the image name and tag";
+
 async fn over_tls(identity: &Identity) -> Server {
     let image = Image::new(&[b"layer"]);
     Server::start_with(Some(identity), move |_, request| image.answer(request)).await
@@ -21,7 +25,7 @@ async fn a_closed_port_is_reported_without_blaming_the_login() {
     let address = closed_address().to_string();
     let message = Machine::new().fails(&address).await;
     assert!(message.starts_with(&format!("cannot connect to {address}: connection refused")), "{message}");
-    assert!(!message.contains("secret"), "no login is to blame: {message}");
+    assert!(!message.contains("default/hub"), "no login is to blame: {message}");
 }
 
 #[tokio::test]
@@ -45,6 +49,22 @@ async fn a_plain_registry_that_refuses_an_image_is_not_taken_for_one_with_tls() 
 }
 
 #[tokio::test]
+async fn the_advice_after_a_login_depends_on_the_registrys_status() {
+    for (status, advice) in [(401, CHECK_PASSWORD), (404, CHECK_NAME)] {
+        let identity = Identity::new("127.0.0.1", false);
+        let server =
+            Server::start_with(Some(&identity), move |_, request| match request.header("authorization") {
+                "" => Answer::status(401).with("www-authenticate", "Basic realm=r"),
+                _ => Answer::status(status),
+            })
+            .await;
+
+        let message = Machine::trusting(&identity.pem()).fails(&server.address).await;
+        assert!(message.contains(advice), "{message}");
+    }
+}
+
+#[tokio::test]
 async fn a_login_that_was_never_sent_is_not_blamed() {
     for (answer, expected) in [
         (Answer::status(403), "was not sent. The registry refused the request before it asked for a login"),
@@ -57,7 +77,7 @@ async fn a_login_that_was_never_sent_is_not_blamed() {
         let message = Machine::of(&server.address).fails(&server.address).await;
 
         assert!(message.contains(expected) && message.contains("secret default/hub"), "{message}");
-        assert!(!message.contains("password"), "{message}");
+        assert!(!message.contains(CHECK_PASSWORD), "{message}");
         assert!(server.requests().iter().all(|it| it.header("authorization").is_empty()));
     }
 }
@@ -232,7 +252,7 @@ async fn a_missing_part_of_an_image_is_named_and_each_login_is_tried() {
             let failure = Machine::of(&server.address).pull_with(&server.address, secrets).await.unwrap_err();
             let advice = format!("sha256:{lost} is missing. Push the image again");
             assert_eq!(failure.message.matches(&advice).count(), 2, "{failure:?}");
-            assert!(!failure.message.contains("name and tag"), "{failure:?}");
+            assert!(!failure.message.contains(CHECK_NAME), "{failure:?}");
 
             let anonymous =
                 Machine::of(&server.address).pull_with(&server.address, Vec::new()).await.unwrap_err();
