@@ -4,14 +4,19 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 
 use serde_json::{Value, json};
 
 /// The system's Python, which has the packages of `cargo xtask setup`.
 const PYTHON: &str = "/usr/bin/python3";
 
-/// An issuer that publishes the key `rsa1`. It is killed on drop.
+static HAS_PACKAGES: LazyLock<bool> = LazyLock::new(|| {
+    let import = Command::new(PYTHON).args(["-c", "import jwt, cryptography"]).output();
+    import.is_ok_and(|it| it.status.success())
+});
+
+/// A running issuer. It is killed on drop.
 pub struct Issuer {
     process: Mutex<(Child, BufReader<ChildStdout>)>,
     dir: tempfile::TempDir,
@@ -19,14 +24,23 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// Starts an issuer, or reports the test as skipped if PyJWT is missing.
+    /// Starts an issuer that publishes the key `rsa1`, or reports the test as skipped if PyJWT is
+    /// missing.
     ///
     /// # Panics
     /// The issuer does not start.
     #[must_use]
     pub fn start_or_skip() -> Option<Self> {
-        let import = Command::new(PYTHON).args(["-c", "import jwt, cryptography"]).output();
-        if !import.is_ok_and(|it| it.status.success()) {
+        Self::publishing_or_skip("rsa1")
+    }
+
+    /// Like [`Self::start_or_skip`], with another key. `p256` takes far less time to generate.
+    ///
+    /// # Panics
+    /// The issuer does not start.
+    #[must_use]
+    pub fn publishing_or_skip(key: &str) -> Option<Self> {
+        if !*HAS_PACKAGES {
             pi_test_report::skip("needs python3-jwt and python3-cryptography: cargo xtask setup");
             return None;
         }
@@ -39,7 +53,7 @@ impl Issuer {
 
         let url = read(&mut output).as_str().expect("the first line is the URL").to_owned();
         let issuer = Self { process: Mutex::new((child, output)), dir, url };
-        issuer.set(&json!({"published": ["rsa1"]}));
+        issuer.set(&json!({"published": [key]}));
         Some(issuer)
     }
 

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use pi_client::{CallOptions, Client, Error, admin, new_request_id, reason, regions, secrets};
 use pi_dev::Cluster;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::request::{self, patient};
@@ -23,6 +24,9 @@ const RESOLVE_WITHIN: Duration = Duration::from_secs(60);
 
 /// Pause between retries while disks are full.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause after each secret of a light load. Every election and restart takes longer.
+const LIGHT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Gives a tenant a quota of secrets that no test reaches.
 pub async fn raise_quota(cluster: &Cluster, region: &str, tenant: &str) -> Result<()> {
@@ -37,6 +41,8 @@ pub struct Load {
     region: String,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
+    /// Whether the test waits for writes. The writers then skip their pauses.
+    is_awaited: watch::Sender<bool>,
     writers: JoinSet<Result<Writer>>,
 }
 
@@ -70,19 +76,33 @@ struct Writer {
     total: Arc<AtomicU64>,
     /// The pause before each further secret.
     pause: Duration,
+    is_awaited: watch::Receiver<bool>,
 }
 
 impl Load {
-    /// Starts writers in one region, through all gateways.
+    /// Starts writers in one region, through all gateways. They never pause, so every fault meets
+    /// writes in flight. That takes all idle CPU time, so prefer [`Self::light`].
     ///
     /// # Errors
     /// The quotas cannot be raised.
     pub async fn start(cluster: &Cluster, region: &str, writers: usize) -> Result<Self> {
+        Self::with_pause(cluster, region, writers, Duration::ZERO).await
+    }
+
+    /// Starts two writers that pause after each secret, except while the test waits for writes.
+    ///
+    /// # Errors
+    /// The quotas cannot be raised.
+    pub async fn light(cluster: &Cluster, region: &str) -> Result<Self> {
+        Self::with_pause(cluster, region, 2, LIGHT_PAUSE).await
+    }
+
+    async fn with_pause(cluster: &Cluster, region: &str, writers: usize, pause: Duration) -> Result<Self> {
         let mut load = Self::without_writers(region);
         for _ in 0..writers {
             let tenant = tenant("load");
             raise_quota(cluster, region, &tenant).await?;
-            load.add_writer(cluster.client(&tenant, region).await?, tenant, Duration::ZERO);
+            load.add_writer(cluster.client(&tenant, region).await?, tenant, pause);
         }
         Ok(load)
     }
@@ -90,12 +110,12 @@ impl Load {
     /// A load for a region that `pi-dev` does not run. It needs [`Self::add_writer`].
     #[must_use]
     pub fn without_writers(region: &str) -> Self {
-        let (stop, acknowledged) = (Arc::default(), Arc::default());
-        Self { region: region.to_owned(), stop, acknowledged, writers: JoinSet::new() }
+        let (stop, acknowledged, is_awaited) = Default::default();
+        Self { region: region.to_owned(), stop, acknowledged, is_awaited, writers: JoinSet::new() }
     }
 
-    /// Starts a writer that waits for `pause` after each secret. The client's tenant must have no
-    /// secret and a high quota.
+    /// Starts a writer that waits for `pause` after each secret, except in [`Self::unpaused`].
+    /// The client's tenant must have no secret and a high quota.
     pub fn add_writer(&mut self, client: Client, tenant: String, pause: Duration) {
         let writer = Writer {
             client,
@@ -107,6 +127,7 @@ impl Load {
             full: 0,
             total: Arc::clone(&self.acknowledged),
             pause,
+            is_awaited: self.is_awaited.subscribe(),
         };
         self.writers.spawn(writer.run(Arc::clone(&self.stop)));
     }
@@ -118,14 +139,25 @@ impl Load {
     pub async fn progress(&self, writes: u64) -> Result<()> {
         let acknowledged = || self.acknowledged.load(Ordering::Relaxed);
         let goal = acknowledged() + writes;
-        loop {
-            let before = acknowledged();
-            if before >= goal {
-                return Ok(());
+
+        self.unpaused(async {
+            while let before = acknowledged()
+                && before < goal
+            {
+                let next = || async { (acknowledged() > before).then_some(()) };
+                eventually(&format!("another write after {before} of {goal}"), next).await?;
             }
-            let next = || async { (acknowledged() > before).then_some(()) };
-            eventually(&format!("another write after {before} of {goal}"), next).await?;
-        }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Runs `work` while the writers do not pause, so that even a short operation meets writes.
+    pub async fn unpaused<T>(&self, work: impl Future<Output = T>) -> T {
+        self.is_awaited.send_replace(true);
+        let result = work.await;
+        self.is_awaited.send_replace(false);
+        result
     }
 
     /// Waits for something that enough writes cause, however long they take.
@@ -186,7 +218,7 @@ impl Writer {
                 self.delete(&name).await.with_context(|| format!("delete {} {name}", self.tenant))?;
             }
             if !self.pause.is_zero() {
-                tokio::time::sleep(self.pause).await;
+                _ = tokio::time::timeout(self.pause, self.is_awaited.wait_for(|it| *it)).await;
             }
         }
         Ok(self)

@@ -9,6 +9,9 @@ use tokio::net::TcpStream;
 
 use crate::files::read;
 
+/// What alarms and refusals report about a node that lacks an encryption seed.
+pub const CANNOT_DECRYPT: &str = "cannot decrypt payloads";
+
 /// Sends a plain HTTP GET. Returns status and body, or `None` if there is no response.
 pub async fn get(address: &str, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(address).await.ok()?;

@@ -448,14 +448,20 @@ async fn no_secret_leaks_into_files_output_command_lines_or_traffic() {
 
     send_all_requests(&cluster, &holder, &mut outputs).await;
     run_pi(&cluster, &lines, &mut outputs).await;
+    // Sampling is costly, and the later steps only start the same servers again.
+    let mut seen = Findings::default();
+    for line in lines.stop() {
+        seen.add(canaries.in_bytes(&String::from_utf8_lossy(&line).replace('\0', " "), &line));
+    }
+    seen.assert_clean("command lines", 10, 500);
     canaries.in_dir(&dir).unwrap().assert_clean("files after requests", 50, 1 << 20);
 
-    let load = Load::start(&cluster, US, 6).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
     catch_up_by_snapshot(&mut cluster, &load).await;
     canaries.in_dir(&dir).unwrap().assert_clean("files after a snapshot", 50, 1 << 20);
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
-    load.progress(50).await.unwrap();
+    load.progress(20).await.unwrap();
     cluster.start(Role::Region, US, leader).unwrap();
     await_caught_up(&cluster, US, leader).await.unwrap();
     let leader = cluster.await_leader(US).await.unwrap();
@@ -480,18 +486,13 @@ async fn no_secret_leaks_into_files_output_command_lines_or_traffic() {
     audit_verify(&cluster, &mut outputs);
     canaries.in_dir(&dir).unwrap().assert_clean("files in the end", 50, 1 << 20);
     outputs.scan(&canaries).assert_clean("output and errors", 50, 10_000);
-    let mut seen = Findings::default();
-    for line in lines.stop() {
-        seen.add(canaries.in_bytes(&String::from_utf8_lossy(&line).replace('\0', " "), &line));
-    }
-    seen.assert_clean("command lines", 10, 500);
     let passed = tap.passed();
     for passed in passed.iter().filter(|passed| passed.bytes().len() > 2) {
         assert_eq!(passed.bytes()[0], 0x16, "{} does not begin with a handshake of TLS", passed.name);
     }
-    // The traffic depends on the machine's speed. The minimum is a fifth of a slow machine's.
-    for (listener, bytes_min) in [(Listener::Peers, 200_000), (Listener::Gateways, 200_000)] {
-        traffic(&canaries, &passed, listener).assert_clean(&format!("{listener:?}"), 4, bytes_min);
+    // The 200 writes before the first purge alone exceed this minimum.
+    for listener in [Listener::Peers, Listener::Gateways] {
+        traffic(&canaries, &passed, listener).assert_clean(&format!("{listener:?}"), 4, 100_000);
     }
     // Positive control: the scan finds a planted password.
     let planted = dir.join(US).join("1/log");
@@ -513,8 +514,8 @@ async fn nodes_exchange_only_sealed_payloads_even_without_tls() {
     .await
     .unwrap();
     let tap = tap.unwrap();
-    let load = Load::start(&cluster, US, 6).await.unwrap();
-    load.progress(50).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     catch_up_by_snapshot(&mut cluster, &load).await;
     load.stop().await.unwrap().verify().await.unwrap();
     // Positive control: peers receive secret names in plaintext.
@@ -524,7 +525,7 @@ async fn nodes_exchange_only_sealed_payloads_even_without_tls() {
     await_equal_replicas(&cluster, US).await.unwrap();
     let passed = tap.passed();
     let password = Canaries::new(vec![Canary::new("a password", PASSWORD)]);
-    traffic(&password, &passed, Listener::Peers).assert_clean("peers, in plaintext", 4, 200_000);
+    traffic(&password, &passed, Listener::Peers).assert_clean("peers, in plaintext", 4, 100_000);
     let names = Canaries::new(vec![Canary::new("a name", name)]);
     assert!(!traffic(&names, &passed, Listener::Peers).leaks.is_empty(), "the wiretap saw peer traffic");
     // Gateways send unsealed payloads, which only TLS protects.

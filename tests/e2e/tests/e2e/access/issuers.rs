@@ -107,7 +107,12 @@ async fn an_operators_audience_and_a_spiffe_bundle_log_in() {
         trail(&cluster).lines().any(is_refusal).then_some(())
     };
     eventually("the trail names the credential", recorded).await.unwrap();
-    assert!(!log_of(node(&cluster)).contains("only after a restart"));
+
+    // Unlike the log's format, issuers need no restart.
+    let needs_restart = "only after a restart";
+    assert!(!log_of(node(&cluster)).contains(needs_restart));
+    edit(node(&cluster), |config| format!("{config}\n[log]\nformat = \"json\"\n"));
+    reload(node(&cluster), needs_restart).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,8 @@ use prost::Message as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 
+/// How a search begins its claim to be complete.
+const SEARCHED: &str = "searched the audit trails";
 const LOGIN: [&str; 3] =
     ["--docker-server=registry.example.com", "--docker-username=bob", "--docker-password=pw"];
 
@@ -68,7 +70,7 @@ async fn an_admin_sees_both_addresses_of_a_key_and_the_deleter_after_all_nodes_r
     for machine in [21, 22] {
         assert!(found.contains(&format!("builds {}", cluster.host(machine))), "{found:#?}");
     }
-    assert_has(&admin.ok(&search).await.err, &["searched the audit trails of all nodes from 20"]);
+    assert_has(&admin.ok(&search).await.err, &[&format!("{SEARCHED} of all nodes from 20")]);
     assert_has(&erin.ends(&search, Exit::Error).await.err, &["cannot search the audit trail", "\"audit\""]);
 
     // Without node 1, the command prints the rest, and claims no time.
@@ -76,7 +78,7 @@ async fn an_admin_sees_both_addresses_of_a_key_and_the_deleter_after_all_nodes_r
     let partial = admin.ends(&search, Exit::Partial).await;
     assert_has(&partial.out, &["erin", &cluster.host(22)]);
     assert_has(&partial.err, &["records of node 1 may be missing, because it did not respond"]);
-    assert!(!partial.err.contains("searched the audit trails"), "{partial:#?}");
+    assert!(!partial.err.contains(SEARCHED), "{partial:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

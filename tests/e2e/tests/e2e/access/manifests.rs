@@ -9,6 +9,7 @@ use pi_e2e::command::execute;
 use pi_e2e::files::write_in;
 use pi_e2e::tokens::token_client;
 use pi_e2e::{EU, Exit, Issuer, PATIENCE, Pi, TestCluster, US, assert_has};
+use pi_types::phrases::NO_CHANGE;
 use serde_json::{Value, json};
 
 const ACCESS: &str = "\
@@ -26,6 +27,8 @@ metadata: {name: zeta}
 spec: {secrets: 50}
 ";
 const AUDIENCE: &str = "pi-dev/zeta:ci";
+/// The start of every warning of `pi`.
+const WARNING: &str = "Warning: ";
 
 struct Site {
     issuer: Issuer,
@@ -35,7 +38,7 @@ struct Site {
 
 impl Site {
     async fn start(name: &str) -> Option<Self> {
-        let issuer = Issuer::start_or_skip()?;
+        let issuer = Issuer::publishing_or_skip("p256")?;
         let cluster = TestCluster::start(name, |spec| {
             spec.nodes = 1;
             spec.region_settings
@@ -63,7 +66,8 @@ impl Site {
     }
 
     fn token(&self, audience: &str, repository: &str) -> String {
-        self.issuer.sign(&json!({"claims": {"aud": audience, "sub": "job", "repository_id": repository}}))
+        let claims = json!({"aud": audience, "sub": "job", "repository_id": repository});
+        self.issuer.sign(&json!({"claims": claims, "by": "p256", "alg": "ES256"}))
     }
 
     fn job(&self, region: &str, audience: &str, repository: &str) -> Client {
@@ -301,7 +305,7 @@ async fn a_namespace_option_creates_no_credential_for_other_namespaces() {
     site.run("get tenants zeta --all-regions", Exit::Error).await;
 
     let applied = site.with("apply -n dev", &in_namespaces("dev"), Exit::Success).await;
-    assert!(!applied.contains("Warning"), "{applied}");
+    assert!(!applied.contains(WARNING), "{applied}");
     assert_has(&site.with("delete -n prod", credential, Exit::Success).await, &["zeta:ci deleted"]);
 }
 
@@ -345,11 +349,11 @@ async fn a_disabled_credential_does_not_reach_another_region_without_a_warning()
     site.cluster.kill(pi_dev::Role::Region, US, 1).await.unwrap();
     let warning = ["could not ask us-central1", "may be disabled there: zeta:ci."];
     let previewed = site.with(&format!("apply -r {EU} --dry-run=server"), ACCESS, Exit::Success).await;
-    assert_has(&previewed, &[warning[0], warning[1], "Cause: no answer"]);
+    assert_has(&previewed, &[WARNING, warning[0], warning[1], "Cause: no answer"]);
     assert_has(&site.with("apply --all-regions", ACCESS, Exit::Partial).await, &warning);
 
     let unchanged = site.with("apply --all-regions", &named("web"), Exit::Partial).await;
-    assert!(!unchanged.contains("Warning"), "{unchanged}");
+    assert!(!unchanged.contains(WARNING), "{unchanged}");
 
     // Following the advice after a dry run would revoke a credential that is still in use.
     let previewed = site.with(&format!("delete -r {EU} --dry-run=server"), ACCESS, Exit::Success).await;
@@ -454,7 +458,7 @@ async fn taking_access_away_names_the_regions_that_still_grant_it() {
     const WORKS: &str = "left out eu-west1, where credential zeta:ci still works";
     const GRANTS_MORE: &str = "left out eu-west1, where credential zeta:ci still grants more";
     let Some(mut site) = Site::start("access-remaining").await else { return };
-    let assert_silent = |printed: String| assert!(!printed.contains("Warning"), "{printed}");
+    let assert_silent = |printed: String| assert!(!printed.contains(WARNING), "{printed}");
     site.with("apply --all-regions", ACCESS, Exit::Success).await;
 
     // A region that grants less, or to fewer tokens, fails no job.
@@ -505,5 +509,5 @@ async fn taking_access_away_names_the_regions_that_still_grant_it() {
     assert_silent(site.run(&in_us("set-roles zeta:ci --role=admin"), Exit::Success).await);
     let printed = site.run(&in_us("delete zeta:ci --force"), Exit::Success).await;
     assert_has(&printed, &["zeta:ci deleted", "could not ask eu-west1", "check later"]);
-    assert!(!printed.contains("Nothing was changed"), "{printed}");
+    assert!(!printed.contains(NO_CHANGE), "{printed}");
 }

@@ -4,9 +4,11 @@ use pi_client::admin::GetCallerRequest;
 use pi_client::secrets::WatchRequest;
 use pi_client::{CallOptions, KeyFile, reason};
 use pi_dev::Role;
-use pi_e2e::tokens::{Job, cluster_with, log_in, send_once, token_client, trail};
+use pi_e2e::tokens::{Job, cluster_with, log_in, send_once, signed_token, token_client, trail};
 use pi_e2e::{Exit, Issuer, Pi, TestCluster, US, eventually};
 use serde_json::{Value, json};
+
+const OWN_CLOCK: &str = "this machine's clock";
 
 async fn alarms(cluster: &TestCluster) -> String {
     Pi::configured(cluster.dir()).run(&["cluster", "status"]).await.unwrap().out
@@ -130,10 +132,14 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
         assert!(
             error.reason() == Some(reason::UNAUTHENTICATED)
                 && error.to_string().contains(cause)
-                && !error.to_string().contains("this machine's clock"),
+                && !error.to_string().contains(OWN_CLOCK),
             "{changes}: {error}"
         );
     }
+    // Only a token that the caller has signed itself depends on the caller's clock.
+    let expired = signed_token(&cluster.operator_keys().unwrap(), US, -400);
+    let error = log_in(&cluster, expired.expose().to_owned()).await.unwrap_err();
+    assert!(error.to_string().contains(OWN_CLOCK), "{error}");
 
     // `pi` completes the audience from the credential's file, and gives no advice on keys.
     for (changes, cause) in [

@@ -2,11 +2,11 @@
 
 use pi_dev::Role;
 use pi_e2e::process::edit;
-use pi_e2e::{Exit, Pi, TestCluster, US, one_region};
+use pi_e2e::{Exit, Pi, TestCluster, US, one_node};
 
 #[tokio::test]
 async fn disabling_the_last_operator_needs_force_and_is_recoverable() {
-    let mut cluster = TestCluster::start("last-operator", one_region).await.unwrap();
+    let mut cluster = TestCluster::start("last-operator", one_node).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let config = std::fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap();
     let config: toml::Table = config.parse().unwrap();
@@ -30,15 +30,13 @@ async fn disabling_the_last_operator_needs_force_and_is_recoverable() {
 
     let section =
         pi.ok(&["credential", "create", "rescue", "--operator", "--offline", "--output", &rescue]).await;
-    for node in 1..=3 {
-        edit(cluster.process(Role::Region, US, node), |config| {
-            let mut config: toml::Table = config.parse().unwrap();
-            config.extend(section.out.parse::<toml::Table>().unwrap());
-            config.to_string()
-        });
-        cluster.stop(Role::Region, US, node).await.unwrap();
-        cluster.start(Role::Region, US, node).unwrap();
-    }
+    edit(cluster.process(Role::Region, US, 1), |config| {
+        let mut config: toml::Table = config.parse().unwrap();
+        config.extend(section.out.parse::<toml::Table>().unwrap());
+        config.to_string()
+    });
+    cluster.stop(Role::Region, US, 1).await.unwrap();
+    cluster.start(Role::Region, US, 1).unwrap();
     pi.ok(&["config", "set-credentials", "operator", "--from-file", &rescue]).await;
 
     // The new operator is refused until a leader has stored its credential.

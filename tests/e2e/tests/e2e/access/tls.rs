@@ -7,7 +7,7 @@ use std::time::Duration;
 use pi_dev::{Cluster, Role};
 use pi_e2e::process::log_of;
 use pi_e2e::{
-    Exit, Load, Pi, TestCluster, US, await_caught_up, await_equal_replicas, connector, one_region,
+    Exit, Load, Pi, TestCluster, US, await_caught_up, await_equal_replicas, connector, one_node, one_region,
     replace_certificates, shared, tenant,
 };
 use pi_net::{Pair, Paths, Security, ServerAuth};
@@ -89,8 +89,8 @@ async fn pi_explains_why_it_does_not_trust_a_server() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotating_certificates_and_the_authority_fails_no_request() {
     let mut cluster = TestCluster::start("certificates", one_region).await.unwrap();
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let old = std::fs::read(cluster.ca().unwrap()).unwrap();
     replace_certificates(&cluster).await.unwrap();
 
@@ -101,7 +101,7 @@ async fn rotating_certificates_and_the_authority_fails_no_request() {
         connector(&cluster).unwrap().connect(address).await.unwrap();
         assert!(!is_accepted(None, &previous, address).await, "{address} still shows an old certificate");
     }
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
     let history = load.stop().await.unwrap();
     history.verify().await.unwrap();
     println!("{history}");
@@ -119,7 +119,7 @@ async fn rotating_certificates_and_the_authority_fails_no_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plaintext_cluster_works_and_logs_a_warning() {
     let shape = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
+        one_node(spec);
         spec.insecure_plaintext = true;
     };
     let cluster = TestCluster::start("plaintext", shape).await.unwrap();

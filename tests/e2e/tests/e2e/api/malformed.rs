@@ -300,7 +300,7 @@ fn noise(random: &mut StdRng) -> Vec<u8> {
 #[tokio::test]
 async fn non_grpc_requests_count_against_the_address_rate_limit() {
     let shape = |spec: &mut pi_dev::Spec| {
-        pi_e2e::one_region(spec);
+        pi_e2e::one_node(spec);
         spec.gateway_settings.push(("limits.public_per_address_per_s".into(), "10".into()));
         spec.gateway_settings.push(("limits.public_per_address_burst".into(), "200".into()));
     };

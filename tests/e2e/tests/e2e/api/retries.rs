@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pi_client::{CallOptions, Client, Error, new_request_id, reason, secrets};
 use pi_dev::Role;
-use pi_e2e::{Load, TestCluster, US, one_region, payload, raise_quota, request, tenant};
+use pi_e2e::{Load, TestCluster, US, one_node, one_region, payload, raise_quota, request, tenant};
 use pi_types::RequestId;
 use tokio::task::JoinSet;
 
@@ -30,18 +30,11 @@ async fn all(client: &Client) -> Vec<secrets::Secret> {
 /// The caller cancels its requests at varying points, then retries them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_after_a_lost_response_gets_the_first_response() {
-    // The test calls the leader directly, so a pause of the machine must not cause an election.
-    let steady = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        for (key, value) in [("raft.election_min_ms", "3000"), ("raft.election_max_ms", "6000")] {
-            spec.region_settings.push((key.to_owned(), value.to_owned()));
-        }
-    };
-    let cluster = TestCluster::start("retry", steady).await.unwrap();
+    let cluster = TestCluster::start("retry", one_node).await.unwrap();
     let tenant = tenant("retry");
     raise_quota(&cluster, US, &tenant).await.unwrap();
     let through_gateway = cluster.client(&tenant, US).await.unwrap();
-    let to_leader = direct(&cluster, cluster.await_leader(US).await.unwrap(), &tenant).await;
+    let to_leader = direct(&cluster, 1, &tenant).await;
     all(&to_leader).await;
 
     // The timeouts grow until a call succeeds, so they cover a whole call on any machine.
@@ -88,8 +81,8 @@ async fn creates_retried_after_a_leader_crash_take_effect_once() {
     let through_gateway = cluster.client(&tenant, US).await.unwrap();
     let leader = cluster.await_leader(US).await.unwrap();
     let to_leader = direct(&cluster, leader, &tenant).await;
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(50).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
 
     let mut creating = JoinSet::new();
     for number in 0..48_u64 {

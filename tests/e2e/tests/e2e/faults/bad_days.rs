@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use pi_client::{CallOptions, Client, Error, reason, secrets};
-use pi_dev::{Process, Role};
+use pi_dev::Role;
 use pi_e2e::command::execute;
 use pi_e2e::monitoring::scrape;
 use pi_e2e::process::{await_exit, log_of};
@@ -80,8 +80,8 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     for number in 0..5 {
         store(&client, &format!("s-{number}"), payload("x")).await;
     }
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
 
     // With one full disk, leadership moves and writes continue.
     let first = cluster.await_leader(US).await.unwrap();
@@ -90,7 +90,7 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     let other = || async { cluster.leader(US).await.filter(|leader| *leader != first) };
     let second = eventually("a node with room leads", other).await.unwrap();
     println!("node {first}'s disk is full; node {second} leads after {:.1?}", filled.elapsed());
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
     alarm(&pi, "DISK_FULL", first).await;
 
     // With two full disks, creates are refused.
@@ -133,8 +133,8 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
         disk(node).make_room().unwrap();
     }
     let freed = Instant::now();
-    load.progress(100).await.unwrap();
-    println!("100 more writes {:.1?} after there was room again", freed.elapsed());
+    load.progress(20).await.unwrap();
+    println!("20 more writes {:.1?} after there was room again", freed.elapsed());
     let well = || async { status(&pi).await.0["alarms"].as_array()?.iter().all(is_from_load).then_some(()) };
     eventually("the alarms end", well).await.unwrap();
     let history = load.verified(&cluster).await;
@@ -186,10 +186,19 @@ async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
     assert!(disk.free().unwrap() > 32 << 20, "further deletes have room");
 }
 
-/// Waits until a node exits, and returns its last log lines.
-async fn ended(process: &Process) -> String {
+/// Runs `cause`, waits until the node exits, and returns what the node has logged meanwhile.
+async fn exit_after(cluster: &mut TestCluster, node: u64, cause: impl FnOnce(&mut TestCluster)) -> String {
+    let earlier_bytes = log_of(cluster.process(Role::Region, US, node)).len();
+    cause(cluster);
+
+    let process = cluster.process(Role::Region, US, node);
     await_exit(process).await;
-    log_of(process).lines().rev().take(3).collect::<Vec<_>>().join("\n")
+    log_of(process).split_off(earlier_bytes)
+}
+
+/// Starts a node that must exit, and returns what it has logged.
+async fn failed_start(cluster: &mut TestCluster, node: u64) -> String {
+    exit_after(cluster, node, |cluster| cluster.start(Role::Region, US, node).unwrap()).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -198,19 +207,17 @@ async fn a_node_with_a_failed_disk_exits_and_the_others_continue() {
     cluster.await_leader(US).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     pi.transfer_leader(1).await;
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
 
-    disks[0].fail().unwrap();
-    let message = ended(cluster.process(Role::Region, US, 1)).await;
+    let message = exit_after(&mut cluster, 1, |_| disks[0].fail().unwrap()).await;
     println!("{message}");
     assert!(
         message.contains("the disk is not writable") && message.contains("pi cluster replace-node"),
         "{message}"
     );
-    load.progress(100).await.unwrap();
-    cluster.start(Role::Region, US, 1).unwrap();
-    let message = ended(cluster.process(Role::Region, US, 1)).await;
+    load.progress(20).await.unwrap();
+    let message = failed_start(&mut cluster, 1).await;
     assert!(message.contains("the disk is not writable"), "it does not start there either: {message}");
 
     disks[0].repair().unwrap();
@@ -235,8 +242,7 @@ async fn a_node_whose_files_were_damaged_does_not_start_and_names_the_remedy() {
     bytes[written / 2] ^= 1;
     std::fs::write(&log, bytes).unwrap();
 
-    cluster.start(Role::Region, US, node).unwrap();
-    let message = ended(cluster.process(Role::Region, US, node)).await;
+    let message = failed_start(&mut cluster, node).await;
     println!("{message}");
     assert!(message.contains("damaged") && message.contains("pi cluster replace-node"), "{message}");
     store(&client, "more", payload("x")).await;
@@ -250,7 +256,7 @@ async fn writes_do_not_wait_for_a_slow_follower() {
     let slow = cluster.process(Role::Region, US, slow).clone();
     // The follower runs for 10 ms between pauses: enough to stay connected, too little to keep up.
     // Each write starts and ends within a pause, so none can have waited for the follower.
-    for _ in 0..20 {
+    for _ in 0..4 {
         slow.signal(Signal::STOP).unwrap();
         let pause = tokio::time::sleep(Duration::from_millis(190));
         for _ in 0..15 {

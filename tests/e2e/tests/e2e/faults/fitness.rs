@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use pi_dev::Role;
 use pi_e2e::command::{program, succeed};
+use pi_e2e::monitoring::CANNOT_DECRYPT;
 use pi_e2e::process::edit;
 use pi_e2e::status::alarm;
 use pi_e2e::{Exit, Pi, TestCluster, US, eventually, one_region};
@@ -54,12 +55,12 @@ async fn a_node_with_the_wrong_key_file_gives_up_leadership() {
         format!("{config}\n[raft]\nelection_min_ms = 300\nelection_max_ms = 310\n")
     })
     .await;
-    unfit(&pi, node, "cannot decrypt payloads").await;
+    unfit(&pi, node, CANNOT_DECRYPT).await;
     served_by_another(&cluster, node, "second").await;
 
     let node = node.to_string();
     let ran = pi.ends(&["cluster", "transfer-leader", "--to", &node, "-r", US], Exit::Error).await;
-    assert!(ran.err.contains("cannot decrypt payloads"), "{ran:?}");
+    assert!(ran.err.contains(CANNOT_DECRYPT), "{ran:?}");
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
     served_by_another(&cluster, node.parse().unwrap(), "third").await;

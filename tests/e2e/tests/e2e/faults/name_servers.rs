@@ -165,7 +165,8 @@ async fn without_name_servers_running_servers_reconnect_and_errors_name_dns() {
 
         dns.configure(&[STOPPED]);
         let refused = get_login(&tenant).await.err;
-        assert!(refused.contains(&format!("the DNS lookup of {} failed", name(GATEWAY))), "{refused}");
+        let lookup_failed = format!("the DNS lookup of {} failed", name(GATEWAY));
+        assert!(refused.contains(&lookup_failed), "{refused}");
         assert!(refused.contains("Check this machine's name servers"), "{refused}");
 
         // After that failure the helper waits briefly, and ends before the resolver gives up.
@@ -173,7 +174,7 @@ async fn without_name_servers_running_servers_reconnect_and_errors_name_dns() {
         let (helper, version) = tokio::join!(get_login(&tenant), tenant.run(&["version"]));
         for error in [helper.err, version.unwrap().err] {
             assert!(error.contains(&name(GATEWAY)), "{error}");
-            assert!(!error.contains(&format!("the DNS lookup of {} failed", name(GATEWAY))), "{error}");
+            assert!(!error.contains(&lookup_failed), "{error}");
         }
         dns.configure(&[STOPPED]);
 

@@ -8,6 +8,7 @@ use pi_e2e::{EU, assert_has};
 use pi_test_support::preload;
 
 const OUTDATED: u8 = 9;
+const WARNING: &str = "Warning: ";
 const ONE_REGION: &str = "nodes = { 1 = '@1' }";
 
 /// Writes a cluster file whose first gateway is [`OUTDATED`].
@@ -43,15 +44,15 @@ async fn form_warns_of_a_gateway_that_lacks_a_region_but_not_of_one_that_is_down
     };
 
     let outdated = format!("{}:7100", cluster.host(OUTDATED));
-    let warning = format!("Warning: gateway {outdated} does not know region {EU}");
+    let warning = format!("{WARNING}gateway {outdated} does not know region {EU}");
     assert_has(&form().await, &[&warning, "cluster deploy -f"]);
 
     cluster.stop(OUTDATED);
-    assert!(!form().await.contains("Warning"));
+    assert!(!form().await.contains(WARNING));
 
     // `deploy` installs the same bundle.
     cluster.install(OUTDATED, &cluster.bundle(OUTDATED), &[]).await.unwrap().succeeded();
     cluster.start(OUTDATED).await.unwrap();
     pi.eventually_ok(&["cluster", "status", "-r", EU, "--server", &outdated, "--ignore-warnings"]).await;
-    assert!(!form().await.contains("Warning"));
+    assert!(!form().await.contains(WARNING));
 }

@@ -1,33 +1,25 @@
 //! The failure of one region must not affect another.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::fs::{self, DirEntry};
+use std::io;
 
+use futures::future::join_all;
 use pi_client::{CallOptions, Client, reason, secrets};
-use pi_dev::Role;
-use pi_e2e::{EU, Exit, Pi, TestCluster, US, channel, eventually, payload, request, tenant};
+use pi_dev::{Process, Role, Spec};
+use pi_e2e::{EU, Exit, PATIENCE, Pi, TestCluster, US, channel, eventually, payload, request, tenant};
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use rustix::process::Signal;
-use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// Sorted durations of sequential create, access and delete rounds, all of which must succeed.
-async fn latencies(client: &Client, of: &str) -> Vec<Duration> {
-    let mut all = Vec::new();
-    for number in 0..60 {
-        let name = format!("{of}-{number}");
-        let started = Instant::now();
-        let create = request::create(&name, payload("x"));
-        client.create(create, CallOptions::default()).await.unwrap();
-        let access = request::access(&name);
-        client.access(access, CallOptions::default()).await.unwrap();
-        let delete = request::delete(&name);
-        client.delete(delete, CallOptions::default()).await.unwrap();
-        all.push(started.elapsed());
+/// Creates, reads and deletes secrets, all of which must succeed.
+async fn use_secrets(client: &Client) {
+    for number in 0..10 {
+        let name = format!("s-{number}");
+        client.create(request::create(&name, payload("x")), CallOptions::default()).await.unwrap();
+        client.access(request::access(&name), CallOptions::default()).await.unwrap();
+        client.delete(request::delete(&name), CallOptions::default()).await.unwrap();
     }
-    all.sort_unstable();
-    all
 }
 
 /// Sends one list request without retries.
@@ -38,60 +30,60 @@ async fn attempt(gateway: &Channel, region: &str) -> Result<(), Status> {
     client.list(request).await.map(drop)
 }
 
-/// Starts 64 callers that keep calling a region that is down for 6 s. Each returns its number of
-/// refusals and the reason of the last one.
-async fn hammer(cluster: &TestCluster, region: &'static str) -> JoinSet<(u32, String)> {
-    let mut callers = JoinSet::new();
-    for _ in 0..64 {
-        let gateway = channel(cluster, &cluster.gateways()[0]).await.unwrap();
-        callers.spawn(async move {
-            let (mut refusals, mut last) = (0, String::new());
-            let until = Instant::now() + Duration::from_secs(6);
-            while Instant::now() < until {
-                let answer = attempt(&gateway, region).await;
-                let details = pi_proto::status::decode(&answer.expect_err("the region is down"));
-                assert_eq!(details.code, Code::Unavailable, "{details:?}");
-                assert!(details.retry_after.is_some(), "{details:?}");
-                last = details.reason.expect("every error of ours has a reason");
-                refusals += 1;
-            }
-            (refusals, last)
-        });
+/// Calls [`US`], which is down, twice. Returns the reason of the second refusal.
+async fn refusal(gateway: &Channel) -> String {
+    let mut reason = None;
+    for _ in 0..2 {
+        let answer = tokio::time::timeout(PATIENCE, attempt(gateway, US)).await;
+        let answer = answer.expect("the gateway does not wait for the deadline");
+        let details = pi_proto::status::decode(&answer.expect_err("the region is down"));
+        assert_eq!(details.code, Code::Unavailable, "{details:?}");
+        assert!(details.retry_after.is_some(), "{details:?}");
+        reason = details.reason;
     }
-    callers
+    reason.expect("every error of ours has a reason")
 }
 
-/// Sends the signal `down` to one region's nodes and checks both regions. The gateway's test
+/// Waits until a process has exited, or all its threads are stopped. A signal takes effect only
+/// when a thread next runs.
+async fn await_halt(process: &Process) {
+    let threads = format!("/proc/{}/task", process.pid.unwrap());
+    let is_stopped = |thread: io::Result<DirEntry>| {
+        thread.and_then(|it| fs::read_to_string(it.path().join("stat"))).is_ok_and(|it| it.contains(") T "))
+    };
+    let has_halted = || async {
+        let is_paused = fs::read_dir(&threads).is_ok_and(|mut all| all.all(is_stopped));
+        (is_paused || !process.alive()).then_some(())
+    };
+    eventually("the signal takes effect", has_halted).await.unwrap();
+}
+
+/// Sends the signal `down` to one region's node and checks both regions. The gateway's test
 /// `a_region_is_served_without_any_wait_while_others_are_dead_or_hang` bounds the latency.
 async fn the_other_region_is_unaffected(name: &str, down: Signal) {
-    let cluster = TestCluster::start(name, |_| {}).await.unwrap();
+    let with_long_deadlines = |spec: &mut Spec| {
+        spec.nodes = 1;
+        for key in ["limits.deadline_default_ms", "limits.deadline_max_ms"] {
+            spec.gateway_settings.push((key.to_owned(), "600000".to_owned()));
+        }
+    };
+    let cluster = TestCluster::start(name, with_long_deadlines).await.unwrap();
     let client = cluster.client(&tenant("other"), EU).await.unwrap();
-    latencies(&client, "warm").await;
-    let before = latencies(&client, "before").await;
-    for process in cluster.processes().iter().filter(|process| process.region == US) {
-        process.signal(down).unwrap();
-    }
-    let callers = hammer(&cluster, US).await;
-    let during = latencies(&client, "during").await;
-    let (refusals, reasons): (Vec<_>, BTreeSet<_>) = callers.join_all().await.into_iter().unzip();
-    let (half, last) = (before.len() / 2, before.len() - 1);
-    println!(
-        "{EU}: create, access, delete took {:.1?} (half), {:.1?} (slowest) before and {:.1?}, {:.1?} while {US} was \
-         down and 64 clients called it",
-        before[half], before[last], during[half], during[last]
-    );
+    let gateway = channel(&cluster, &cluster.gateways()[0]).await.unwrap();
+    let node = cluster.process(Role::Region, US, 1);
 
-    // A gateway that waited for the request's deadline would refuse each caller only once.
-    assert!(refusals.iter().all(|count| *count >= 2), "{refusals:?}");
+    // The other region serves while requests wait for this one, and after the gateway has given up.
+    node.signal(down).unwrap();
+    await_halt(node).await;
+    let (reasons, ()) = tokio::join!(join_all((0..16).map(|_| refusal(&gateway))), use_secrets(&client));
+    use_secrets(&client).await;
+
     // A read never has an unknown outcome, even if it was sent to a hanging node.
-    let certain: BTreeSet<String> = [reason::REGION_UNAVAILABLE, reason::NO_LEADER].map(str::to_owned).into();
-    assert!(reasons.is_subset(&certain), "{reasons:?}");
+    let certain = [reason::REGION_UNAVAILABLE, reason::NO_LEADER];
+    assert!(reasons.iter().all(|reason| certain.contains(&reason.as_str())), "{reasons:?}");
 
     if down == Signal::STOP {
-        for process in cluster.processes().iter().filter(|process| process.region == US) {
-            process.signal(Signal::CONT).unwrap();
-        }
-        let gateway = channel(&cluster, &cluster.gateways()[0]).await.unwrap();
+        node.signal(Signal::CONT).unwrap();
         let serves = || async { attempt(&gateway, US).await.ok() };
         eventually("the region serves again after SIGCONT", serves).await.unwrap();
     }

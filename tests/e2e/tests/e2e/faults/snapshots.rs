@@ -12,8 +12,8 @@ async fn a_lagging_follower_catches_up_by_snapshot_under_load() {
         small_snapshots(spec);
     };
     let mut cluster = TestCluster::start("snapshot", shape).await.unwrap();
-    let load = Load::start(&cluster, US, 6).await.unwrap();
-    load.progress(50).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let leader = cluster.await_leader(US).await.unwrap();
     let follower = leader % 3 + 1;
     let before = cluster.node_status(US, follower).await.unwrap();
@@ -44,7 +44,7 @@ async fn a_lagging_follower_catches_up_by_snapshot_under_load() {
         now.applied_index
     );
     // Normal replication continues after the snapshot.
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
     let history = load.verified(&cluster).await;
 
     check_logs_are_small(&cluster, US).unwrap();

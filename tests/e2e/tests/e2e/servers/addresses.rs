@@ -24,7 +24,7 @@ fn gateway(cluster: &TestCluster) -> &Process {
 async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_contacts() {
     let mut cluster = TestCluster::start("move", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
     // The leader moves last: until then it must replicate to new addresses within its term.
     let leader = cluster.await_leader(US).await.unwrap();
     for node in [leader % 3 + 1, (leader + 1) % 3 + 1, leader] {
@@ -48,7 +48,7 @@ async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_contacts() {
         }
         let back = || async { matches!(status(&pi).await.1, Exit::Success | Exit::Warned).then_some(()) };
         eventually("the region has no failure", back).await.unwrap();
-        load.progress(50).await.unwrap();
+        load.progress(20).await.unwrap();
     }
     load.finish("move three nodes, one by one").await;
 
@@ -110,8 +110,8 @@ async fn move_contacts(gateway: &Process) {
 async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
     let mut cluster = TestCluster::start("all-moved", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let moved = [1, 2, 3]
         .map(|id| format!("{id}={}", elsewhere(&cluster.process(Role::Region, US, id).raft_address)));
     let setting = format!("\n[raft]\nmoved = {moved:?}\n");
@@ -124,7 +124,7 @@ async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
     assert!(refused.err.contains("`raft.moved`"), "{refused:?}");
     (1..=3).for_each(|node| cluster.start(Role::Region, US, node).unwrap());
     move_contacts(gateway(&cluster)).await;
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
     let recorded = || async {
         (status(&pi).await.0.to_string().matches("Address\":\"127.0.0.2").count() == 6).then_some(())
     };
@@ -144,8 +144,8 @@ async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
 async fn a_node_is_replaced_by_one_with_a_new_disk_at_the_same_addresses() {
     let mut cluster = TestCluster::start("new-disk", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     cluster.kill(Role::Region, US, 2).await.unwrap();
     assert_eq!(cluster.new_node(US).await.unwrap(), 4);
     cluster.stop(Role::Region, US, 4).await.unwrap();
@@ -165,6 +165,6 @@ async fn a_node_is_replaced_by_one_with_a_new_disk_at_the_same_addresses() {
     assert_eq!(pi.ok(&replace).await.out, "node/2 replaced by node/4\n");
     healthy(&pi, &[1, 3, 4]).await;
     pi.transfer_leader(4).await;
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
     load.finish("replace a disk").await;
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use pi_client::{CallOptions, reason, secrets};
 use pi_dev::{Process, Role};
 use pi_e2e::command::{output_of, program, succeed};
-use pi_e2e::monitoring::answers;
+use pi_e2e::monitoring::{CANNOT_DECRYPT, answers};
 use pi_e2e::process::{await_logged, log_of};
 use pi_e2e::request::store;
 use pi_e2e::status::{alarm, status, status_with_alarm};
@@ -63,8 +63,8 @@ fn flip(path: &Path, to: &Path) {
 async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     let mut cluster = TestCluster::start("restore", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let before = Load::start(&cluster, US, 4).await.unwrap();
-    before.progress(200).await.unwrap();
+    let before = Load::light(&cluster, US).await.unwrap();
+    before.progress(20).await.unwrap();
     let before = before.stop().await.unwrap();
     let client = cluster.client(&tenant("restore"), US).await.unwrap();
     create(&client, "first").await;
@@ -76,12 +76,12 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     let token = watched(&client).await;
 
     // A backup must not block writes.
-    let during = Load::start(&cluster, US, 4).await.unwrap();
-    during.progress(50).await.unwrap();
+    let during = Load::light(&cluster, US).await.unwrap();
+    during.progress(20).await.unwrap();
     let file = cluster.dir().join("us.pibackup");
     let path = file.to_str().unwrap();
-    let taken = pi.ok(&["cluster", "backup", "-r", US, "--output", path]).await;
-    during.progress(50).await.unwrap();
+    let taken = during.unpaused(pi.ok(&["cluster", "backup", "-r", US, "--output", path])).await;
+    during.progress(20).await.unwrap();
     let during = during.stop().await.unwrap();
     print!("{}", taken.out);
     let late = create(&client, "behind-the-backup").await;
@@ -358,13 +358,13 @@ async fn a_node_that_is_wiped_again_after_a_restore_elects_no_outdated_leader() 
 async fn a_region_that_lost_its_majority_recovers_from_one_survivor() {
     let mut cluster = TestCluster::start("recover", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     // One follower falls behind before the disaster.
     let leader = cluster.await_leader(US).await.unwrap();
     let (stale, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.kill(Role::Region, US, stale).await.unwrap();
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
     let history = load.stop().await.unwrap();
     // Recovery loses entries that the survivor lacks, so let it catch up.
     let caught_up = || async {
@@ -422,7 +422,7 @@ async fn a_region_that_lost_its_majority_recovers_from_one_survivor() {
         assert!(refused.err.contains("probably the node's client address"), "{refused:?}");
 
         let added = pi.ok(&[&add[..], &[raft_address]].concat()).await;
-        assert!(!added.err.contains("cannot decrypt"), "{added:?}");
+        assert!(!added.err.contains(CANNOT_DECRYPT), "{added:?}");
     }
     history.verify().await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();

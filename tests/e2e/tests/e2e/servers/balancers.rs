@@ -5,12 +5,14 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use pi_e2e::files::{read, write_in};
-use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::generated::{GATEWAY, ONE_NODE};
 use pi_e2e::{Exit, Generated, Supervised, assert_has, audit_rows, eventually};
 use pi_test_report::markdown;
 
 const GUIDE: &str = "docs/operating/load-balancers.md";
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
+/// The gateway's warning of a balancer that its setting lacks.
+const NOT_LISTED: &str = "add its address to proxy_protocol_from";
 /// The machines of the balancers.
 const HAPROXY: u8 = 50;
 const NGINX: u8 = 51;
@@ -62,19 +64,20 @@ async fn the_audit_trail_has_the_callers_behind_haproxy_and_nginx() {
     if !Path::new(STREAM_MODULE).exists() {
         return pi_test_report::skip("it needs Debian's package libnginx-mod-stream");
     }
-    let mut cluster = Generated::formed().await.unwrap();
+    let mut cluster = Generated::started(ONE_NODE).await.unwrap();
+    cluster.form().await.unwrap();
     let alice = cluster.tenant("alice").await;
     let login = "--docker-server=registry.example.com --docker-username=bob --docker-password=pw";
     alice.line(&format!("secret create regcred {login}"), Exit::Success).await;
 
     // HAProxy's health check has a header, which the gateway does not expect yet.
     let unlisted = start_haproxy(&cluster);
-    cluster.await_logged(GATEWAY, "add its address to proxy_protocol_from").await;
+    cluster.await_logged(GATEWAY, NOT_LISTED).await;
     assert_has(&cluster.log(GATEWAY), &[&format!("{}:", cluster.host(HAPROXY))]);
     unlisted.terminate().unwrap();
 
     let setting = format!("[gateway_settings]\nproxy_protocol_from = ['@{HAPROXY}', '@{NGINX}']");
-    cluster.write_file(&format!("{THREE_NODES}\n{setting}")).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\n{setting}")).unwrap();
     cluster.roll_out(&[]).await.unwrap();
     cluster.await_logged(GATEWAY, "configuration reloaded").await;
 
@@ -98,8 +101,7 @@ async fn the_audit_trail_has_the_callers_behind_haproxy_and_nginx() {
 
     // The health checks cause no warning, and the setting needs no restart.
     let log = cluster.log(GATEWAY);
-    assert!(
-        !log.contains("from an address in proxy_protocol_from") && !log.contains("after a restart"),
-        "{log}"
-    );
+    let is_about_setting = |line: &&str| line.contains("WARN") && line.contains("proxy_protocol_from");
+    let warnings = Vec::from_iter(log.lines().filter(is_about_setting));
+    assert!(!warnings.is_empty() && warnings.iter().all(|line| line.contains(NOT_LISTED)), "{log}");
 }

@@ -12,7 +12,7 @@ use pi_e2e::process::{await_exit, await_logged};
 use pi_e2e::request::store;
 use pi_e2e::{
     Exit, Load, TestCluster, US, assert_has, await_caught_up, await_equal_replicas, channel, eventually,
-    one_region, payload, pi_region, request, shared, tenant,
+    one_node, one_region, payload, pi_region, request, shared, tenant,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -89,8 +89,8 @@ async fn is_serving(cluster: &TestCluster, address: &str) -> Option<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_sigterm_a_node_reports_not_serving_and_no_write_fails() {
     let mut cluster = TestCluster::start("sigterm", one_region).await.unwrap();
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(50).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let mut nodes = Vec::new();
     for node in 1..=3 {
         cluster.stop(Role::Region, US, node).await.unwrap();
@@ -111,10 +111,10 @@ async fn on_sigterm_a_node_reports_not_serving_and_no_write_fails() {
     for (node, mut own) in nodes {
         let address = cluster.process(Role::Region, US, node).address.clone();
         let status = tokio::spawn(health(channel(&cluster, &address).await.unwrap()));
-        load.progress(50).await.unwrap();
+        load.progress(20).await.unwrap();
         let started = Instant::now();
         own.terminate();
-        assert_eq!(own.exit_code().await, Exit::Success, "node {node}");
+        assert_eq!(load.unpaused(own.exit_code()).await, Exit::Success, "node {node}");
         println!("node {node} ended within {:.2?}; it led: {}", started.elapsed(), node == leader);
         assert_eq!(status.await.unwrap(), [ServingStatus::Serving, ServingStatus::NotServing]);
         cluster.start(Role::Region, US, node).unwrap();
@@ -126,7 +126,7 @@ async fn on_sigterm_a_node_reports_not_serving_and_no_write_fails() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_sigterm_a_gateway_reports_not_serving_and_exits_with_0() {
-    let mut cluster = TestCluster::start("gateway", one_region).await.unwrap();
+    let mut cluster = TestCluster::start("gateway", one_node).await.unwrap();
     cluster.stop(Role::Gateway, "", 1).await.unwrap();
     let mut own = ChildServer::start(&cluster, Role::Gateway, "", 1);
     let address = cluster.gateways()[0].clone();
@@ -289,7 +289,8 @@ async fn a_second_up_restarts_only_dead_processes() {
 
     // A foreground `up` on a running cluster returns without stopping it.
     let foreground = pi_dev(dir, &["up", "--region", US]).await.unwrap();
-    assert!(foreground.contains("does not stop it") && !foreground.contains("Ctrl-C"), "{foreground}");
+    let last_line = "The cluster was already running. Closing this terminal does not stop it.";
+    assert_eq!(foreground.lines().last(), Some(last_line), "{foreground}");
     assert_eq!(processes(dir).await, after);
 
     pi_dev(dir, &["down"]).await.unwrap();
@@ -313,7 +314,7 @@ async fn pi_dev_ignores_write_errors_on_stdout() {
 
 #[tokio::test]
 async fn up_names_what_it_waits_for_and_prints_commands_that_work_when_pasted() {
-    let cluster = TestCluster::start("pasted", one_region).await.unwrap();
+    let cluster = TestCluster::start("pasted", one_node).await.unwrap();
     let programs = cluster.dir().join("bob's $programs");
     std::os::unix::fs::symlink(bin_dir().unwrap(), &programs).unwrap();
     let gateway = cluster.process(Role::Gateway, "", 1);

@@ -186,6 +186,7 @@ async fn a_central_prometheus_fills_every_panel_and_alerts_only_on_failures() {
     let tls =
         files.map(|(key, file)| (format!("monitor.{key}"), keys.path().join(file).display().to_string()));
     let shape = |spec: &mut Spec| {
+        spec.nodes = 3;
         short_intervals(spec);
         for settings in [&mut spec.region_settings, &mut spec.gateway_settings, &mut spec.kubelet_settings] {
             settings.extend(tls.clone());

@@ -8,14 +8,14 @@ use pi_dev::Role;
 use pi_e2e::monitoring::answers;
 use pi_e2e::process::reload;
 use pi_e2e::status::{alarm, healthy};
-use pi_e2e::{Exit, Load, Pi, TestCluster, US, one_region, pi_region};
+use pi_e2e::{Exit, Load, Pi, TestCluster, US, one_node, one_region, pi_region};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_removed_and_isolated_nodes_are_not_ready() {
     let mut cluster = TestCluster::start("ready-nodes", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let [one, two, three] = [1, 2, 3].map(|node| cluster.process(Role::Region, US, node).clone());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
     pi.ok(&["cluster", "drain", "1", "-r", US]).await;
     answers(&one, "/readyz", 503, "[-] in service").await;
     answers(&two, "/metrics", 200, "alarm=\"DRAINED\"} 1\n").await;
@@ -39,26 +39,26 @@ async fn drained_removed_and_isolated_nodes_are_not_ready() {
 #[tokio::test]
 async fn backup_and_certificate_failures_are_reported_until_repaired() {
     let shape = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
+        one_node(spec);
         // A file is in the way, so that no backup ever succeeds.
         let backups = spec.dir.join("backups");
         fs::write(&backups, "").unwrap();
         spec.region_settings.push(("backup".into(), format!("{{ dir = {backups:?}, every_s = 2 }}")));
     };
     let cluster = TestCluster::start("files", shape).await.unwrap();
-    let (pi, node) = (Pi::configured(cluster.dir()), cluster.process(Role::Region, US, 2));
-    assert_eq!(alarm(&pi, "BACKUP_FAILS", 2).await["warning"], true);
-    let (key, away) = (cluster.dir().join(format!("pki/{US}-2.key")), cluster.dir().join("away.key"));
+    let (pi, node) = (Pi::configured(cluster.dir()), cluster.process(Role::Region, US, 1));
+    assert_eq!(alarm(&pi, "BACKUP_FAILS", 1).await["warning"], true);
+    let (key, away) = (cluster.dir().join(format!("pki/{US}-1.key")), cluster.dir().join("away.key"));
     fs::rename(&key, &away).unwrap();
-    assert_eq!(alarm(&pi, "CERTIFICATE_UNREADABLE", 2).await["warning"], false);
+    assert_eq!(alarm(&pi, "CERTIFICATE_UNREADABLE", 1).await["warning"], false);
     pi.ends(&["cluster", "status", "-r", US, "--ignore-warnings"], Exit::Alarmed).await;
     for metric in ["backup_failing", "certificate_files_failing"] {
-        answers(node, "/metrics", 200, &format!("pi_region_{metric}{{region=\"{US}\",node=\"2\"}} 1\n"))
+        answers(node, "/metrics", 200, &format!("pi_region_{metric}{{region=\"{US}\",node=\"1\"}} 1\n"))
             .await;
     }
     fs::rename(away, key).unwrap();
     fs::remove_file(cluster.dir().join("backups")).unwrap();
-    healthy(&pi, &[1, 2, 3]).await;
+    healthy(&pi, &[1]).await;
 
     let data = cluster.dir().join("other");
     let refused =
@@ -72,7 +72,7 @@ async fn backup_and_certificate_failures_are_reported_until_repaired() {
 
 #[tokio::test]
 async fn a_gateway_is_not_ready_while_its_certificate_is_expired() {
-    let cluster = TestCluster::start("expired", one_region).await.unwrap();
+    let cluster = TestCluster::start("expired", one_node).await.unwrap();
     let (gateway, pki) = (cluster.process(Role::Gateway, "", 1), cluster.dir().join("pki"));
     for (valid_s, status, words) in
         [(5, 503, "[-] certificate: the certificate has expired"), (3_600, 200, "ready")]

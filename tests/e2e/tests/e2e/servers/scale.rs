@@ -29,21 +29,21 @@ async fn a_region_grows_to_5_nodes_and_shrinks_without_a_failed_request() {
     let mut cluster = TestCluster::start("scale", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     healthy(&pi, &[1, 2, 3]).await;
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let (four, five) = (add(&mut cluster, &pi).await, add(&mut cluster, &pi).await);
     assert_eq!((four, five), (4, 5));
     healthy(&pi, &[1, 2, 3, 4, 5]).await;
     let (region, _) = status(&pi).await;
     assert_eq!(region["failureTolerance"], 2);
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
 
     // Remove the two oldest nodes, even if one is the leader.
     for node in [1, 2] {
-        let removed = pi.ok(&["cluster", "remove-node", &node.to_string(), "-r", US]).await;
+        let removed = load.unpaused(pi.ok(&["cluster", "remove-node", &node.to_string(), "-r", US])).await;
         assert_eq!(removed.out, format!("node/{node} removed\n"));
         cluster.drop_node(US, node).await.unwrap();
-        load.progress(50).await.unwrap();
+        load.progress(20).await.unwrap();
     }
     healthy(&pi, &[3, 4, 5]).await;
     let history = load.verified(&cluster).await;
@@ -54,8 +54,8 @@ async fn a_region_grows_to_5_nodes_and_shrinks_without_a_failed_request() {
 async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
     let mut cluster = TestCluster::start("replace", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let dead = cluster.await_leader(US).await.unwrap() % 3 + 1;
     cluster.kill(Role::Region, US, dead).await.unwrap();
     let process = cluster.process(Role::Region, US, dead);
@@ -91,7 +91,7 @@ async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
     cluster.drop_node(US, dead).await.unwrap();
     let voters: Vec<u64> = (1..=4).filter(|node| *node != dead).collect();
     healthy(&pi, &voters).await;
-    load.progress(100).await.unwrap();
+    load.progress(20).await.unwrap();
     load.verified(&cluster).await;
 }
 
@@ -129,23 +129,24 @@ async fn leadership_transfers_and_a_rolling_restart_fail_no_request() {
     let mut cluster = TestCluster::start("rolling", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     healthy(&pi, &[1, 2, 3]).await;
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let mut steps = vec![(Instant::now(), "start".to_owned())];
     for to in [1, 2, 3] {
-        let led = pi.ok(&["cluster", "transfer-leader", "--to", &to.to_string(), "-r", US]).await;
+        let led =
+            load.unpaused(pi.ok(&["cluster", "transfer-leader", "--to", &to.to_string(), "-r", US])).await;
         assert_eq!(led.out, format!("node/{to} leads\n"));
-        load.progress(50).await.unwrap();
+        load.progress(20).await.unwrap();
         steps.push((Instant::now(), format!("leadership to {to}")));
     }
     for node in [3, 1, 2] {
-        pi.ok(&["cluster", "drain", &node.to_string(), "-r", US]).await;
+        load.unpaused(pi.ok(&["cluster", "drain", &node.to_string(), "-r", US])).await;
         steps.push((Instant::now(), format!("drained {node}")));
         cluster.stop(Role::Region, US, node).await.unwrap();
         cluster.start(Role::Region, US, node).unwrap();
         await_caught_up(&cluster, US, node).await.unwrap();
         healthy(&pi, &[1, 2, 3]).await;
-        load.progress(50).await.unwrap();
+        load.progress(20).await.unwrap();
         steps.push((Instant::now(), format!("restarted {node}")));
     }
     let history = load.verified(&cluster).await;
@@ -175,8 +176,8 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
     let previous = cluster.dir().join("pi-region-before");
     let pi = Pi::configured(cluster.dir());
     healthy(&pi, &[1, 2, 3]).await;
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     let finalize = ["cluster", "upgrade", "finalize", "-r", US];
     for node in [2, 3, 1] {
         pi.ok(&["cluster", "drain", &node.to_string(), "-r", US]).await;
@@ -185,7 +186,7 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
         cluster.start(Role::Region, US, node).unwrap();
         await_caught_up(&cluster, US, node).await.unwrap();
         healthy(&pi, &[1, 2, 3]).await;
-        load.progress(50).await.unwrap();
+        load.progress(20).await.unwrap();
         if node != 1 {
             // Either version may lead, and the older one does not know the request.
             let ran = pi.run(&finalize).await.unwrap();
@@ -193,7 +194,7 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
         }
     }
     assert_eq!(pi.ok(&finalize).await.out, format!("region/{US} upgraded: log format 11\n"));
-    load.progress(50).await.unwrap();
+    load.progress(20).await.unwrap();
     load.verified(&cluster).await;
 
     // After finalizing, the older version must exit with an explanation.

@@ -22,8 +22,8 @@ async fn keys(pi: &Pi) -> serde_json::Value {
 async fn a_rotation_completes_in_the_background_across_a_failover() {
     let mut cluster = TestCluster::start("rotation", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(40).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
 
     let before = keys(&pi).await;
     assert_eq!(before["seeds"][0]["provider"], "key-file");
@@ -32,7 +32,7 @@ async fn a_rotation_completes_in_the_background_across_a_failover() {
     assert!(ran.out.starts_with("seed/") && ran.out.contains(" active"), "{ran:?}");
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
-    load.progress(40).await.unwrap();
+    load.progress(20).await.unwrap();
     cluster.start(Role::Region, US, leader).unwrap();
 
     // The old seed is retired once the last payload is resealed.
@@ -63,14 +63,14 @@ async fn the_seed_is_rotated_and_a_lost_key_file_replaced_under_load() {
     };
     let mut cluster = TestCluster::start("lost-key", shape).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
+    load.progress(20).await.unwrap();
     pi.ok(&["cluster", "rotate-key", "-r", US]).await;
     load.finish("rotate the seed").await;
 
     let table = || async { pi.ok(&["cluster", "keys", "-r", US]).await.out };
     let old = table().await.split_whitespace().last().unwrap().to_owned();
-    let load = Load::start(&cluster, US, 4).await.unwrap();
+    let load = Load::light(&cluster, US).await.unwrap();
     let config = fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap();
     let config: toml::Table = config.parse().unwrap();
     let file = config["seal"]["path"].as_str().unwrap();

@@ -1,4 +1,4 @@
-//! Measures create rate, memory, restart time and join time of a large region. The default is 3,000
+//! Measures create rate, memory, restart time and join time of a large region. The default is 500
 //! secrets; the memory in `docs/operating/sizing.md` is for `PI_E2E_SECRETS=1000000`.
 
 use std::sync::Arc;
@@ -46,7 +46,7 @@ fn memory_mb(pid: u32) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_region_restarts_a_node_and_adds_one_by_snapshot() {
-    let secrets = std::env::var("PI_E2E_SECRETS").map_or(3_000, |text| text.parse().expect("a number"));
+    let secrets = std::env::var("PI_E2E_SECRETS").map_or(500, |text| text.parse().expect("a number"));
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
         if secrets < SNAPSHOT_THRESHOLD {

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::trace::v1::Span;
 use pi_client::{CallOptions, new_request_id, secrets};
-use pi_e2e::{TestCluster, US, canary, channel, eventually, one_region, payload, tenant};
+use pi_e2e::{TestCluster, US, canary, channel, eventually, one_node, payload, tenant};
 use pi_proto::secrets::v1::CreateRequest;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -70,7 +70,7 @@ async fn a_request_is_one_trace_and_a_hanging_collector_blocks_nothing() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let cluster = TestCluster::start("traces", |spec| {
-        one_region(spec);
+        one_node(spec);
         for settings in [&mut spec.region_settings, &mut spec.gateway_settings] {
             settings.push(("traces.collector".to_owned(), address.clone()));
             settings.push(("traces.ratio".to_owned(), "0".to_owned()));
