@@ -39,26 +39,26 @@ async fn drained_removed_and_isolated_nodes_are_not_ready() {
 #[tokio::test]
 async fn backup_and_certificate_failures_are_reported_until_repaired() {
     let shape = |spec: &mut pi_dev::Spec| {
-        one_node(spec);
+        one_region(spec);
         // A file is in the way, so that no backup ever succeeds.
         let backups = spec.dir.join("backups");
         fs::write(&backups, "").unwrap();
         spec.region_settings.push(("backup".into(), format!("{{ dir = {backups:?}, every_s = 2 }}")));
     };
     let cluster = TestCluster::start("files", shape).await.unwrap();
-    let (pi, node) = (Pi::configured(cluster.dir()), cluster.process(Role::Region, US, 1));
-    assert_eq!(alarm(&pi, "BACKUP_FAILS", 1).await["warning"], true);
-    let (key, away) = (cluster.dir().join(format!("pki/{US}-1.key")), cluster.dir().join("away.key"));
+    let (pi, node) = (Pi::configured(cluster.dir()), cluster.process(Role::Region, US, 2));
+    assert_eq!(alarm(&pi, "BACKUP_FAILS", 2).await["warning"], true);
+    let (key, away) = (cluster.dir().join(format!("pki/{US}-2.key")), cluster.dir().join("away.key"));
     fs::rename(&key, &away).unwrap();
-    assert_eq!(alarm(&pi, "CERTIFICATE_UNREADABLE", 1).await["warning"], false);
+    assert_eq!(alarm(&pi, "CERTIFICATE_UNREADABLE", 2).await["warning"], false);
     pi.ends(&["cluster", "status", "-r", US, "--ignore-warnings"], Exit::Alarmed).await;
     for metric in ["backup_failing", "certificate_files_failing"] {
-        answers(node, "/metrics", 200, &format!("pi_region_{metric}{{region=\"{US}\",node=\"1\"}} 1\n"))
+        answers(node, "/metrics", 200, &format!("pi_region_{metric}{{region=\"{US}\",node=\"2\"}} 1\n"))
             .await;
     }
     fs::rename(away, key).unwrap();
     fs::remove_file(cluster.dir().join("backups")).unwrap();
-    healthy(&pi, &[1]).await;
+    healthy(&pi, &[1, 2, 3]).await;
 
     let data = cluster.dir().join("other");
     let refused =
