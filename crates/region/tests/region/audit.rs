@@ -12,7 +12,7 @@ async fn a_modified_audit_record_is_detected() {
     let machine = Machine::new();
     let node = machine.form(None).await;
     node.create("db").await;
-    node.stop();
+    node.stop().await;
 
     let verify = "audit verify --dir data/audit";
     for part in ["whole", "not anchored"] {
@@ -34,7 +34,7 @@ async fn print_shows_the_complete_records_of_all_segments_in_order() {
     machine.assert_fails(print, "cannot read the audit trail in");
     let node = machine.form(None).await;
     node.create("db").await;
-    node.stop();
+    node.stop().await;
 
     let dir = machine.path("data/audit");
     let first = segments(&dir).unwrap().remove(0).path;

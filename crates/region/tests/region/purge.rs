@@ -56,7 +56,7 @@ async fn restarts_do_not_postpone_the_purge_of_the_log() {
     for name in names {
         assert_exists(&node, name).await;
     }
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -67,7 +67,7 @@ async fn a_node_that_starts_with_a_long_log_purges_it_and_serves() {
     write(&node, 2 * SNAPSHOT_EVERY).await;
     let before = status(&node).await;
     assert_eq!(before.purged_index, 0);
-    node.stop();
+    node.stop().await;
 
     shorten_log(&machine);
     let node = machine.serve(None).await;
@@ -81,5 +81,5 @@ async fn a_node_that_starts_with_a_long_log_purges_it_and_serves() {
     for name in ["before", "after"] {
         assert_exists(&node, name).await;
     }
-    node.stop();
+    node.stop().await;
 }

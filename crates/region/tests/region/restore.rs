@@ -7,7 +7,6 @@ use std::process::Stdio;
 
 use jiff::Timestamp;
 use pi_client::CallOptions;
-use pi_client::admin::BackupRequest;
 use pi_client::secrets::GetRequest;
 use pi_node::config::Identity;
 use pi_node::parsers::backup::{self, Backup, Confirmation, Origin};
@@ -25,12 +24,8 @@ const RESTORE: &str = "restore --config node.toml backup";
 async fn with_backup_of(source: &Machine) -> Machine {
     let node = source.form(None).await;
     node.create("db").await;
-    let mut pieces = node.operator.backup(BackupRequest::default(), CallOptions::default()).await.unwrap();
-    let mut bytes = Vec::new();
-    while let Some(piece) = pieces.next().await.unwrap() {
-        bytes.extend_from_slice(&piece.data);
-    }
-    node.stop();
+    let bytes = node.backup().await;
+    node.stop().await;
 
     let machine = Machine::new();
     std::fs::write(machine.path("backup"), bytes).unwrap();
@@ -96,7 +91,7 @@ async fn verify_and_restore_show_the_age_of_the_data() {
         .get(GetRequest { name: "db".into(), ..Default::default() }, CallOptions::default())
         .await
         .unwrap();
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -190,7 +185,7 @@ async fn a_restore_refuses_a_wrong_key_file_and_only_warns_of_a_missing_one() {
 #[tokio::test]
 async fn a_restore_that_fails_early_reports_that_and_then_reads_all_its_input() {
     let machine = Machine::new();
-    machine.form(None).await.stop();
+    machine.form(None).await.stop().await;
     let more_than_a_pipe_holds = vec![0; 4 << 20];
 
     for (line, cause) in [

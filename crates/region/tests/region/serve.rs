@@ -27,7 +27,7 @@ async fn sigterm_exits_with_0_and_an_invalid_configuration_with_1() {
     let mut serve = machine.command(&format!("{SERVE} --set client_listen={address}"));
     let node = Node::spawn(&mut serve, &address).await;
     assert_no_core_dumps(&node);
-    node.stop();
+    node.stop().await;
 
     for (set, expected) in [
         ("client_listen=192.0.2.1:7101", "expected a loopback address"),

@@ -5,10 +5,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use pi_auth::Token;
-use pi_client::admin::{BootstrapRequest, Member};
+use pi_client::admin::{BackupRequest, BootstrapRequest, Member};
 use pi_client::secrets::{CreateRequest, Secret};
 use pi_client::{CallOptions, Client};
-use pi_test_support::{CommandOutput, Exit, retry};
+use pi_test_support::{CommandOutput, Exit, retry, until};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -131,9 +131,22 @@ impl Node {
         retry("create a secret", create).await.secret.unwrap()
     }
 
+    /// The bytes of a new backup.
+    pub async fn backup(&self) -> Vec<u8> {
+        let mut pieces =
+            self.operator.backup(BackupRequest::default(), CallOptions::default()).await.unwrap();
+        let mut bytes = Vec::new();
+        while let Some(piece) = pieces.next().await.unwrap() {
+            bytes.extend_from_slice(&piece.data);
+        }
+        bytes
+    }
+
     /// Sends SIGTERM, and asserts that the node exits with 0.
-    pub fn stop(mut self) {
+    pub async fn stop(mut self) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        // The node waits up to 5 s for the clients to close their connections, so they must run.
+        until("the node exits", async || self.child.try_wait().unwrap().is_some()).await;
         assert_eq!(Exit::from(self.child.wait().unwrap()), Exit::Success, "{}", self.log());
     }
 

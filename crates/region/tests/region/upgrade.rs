@@ -27,7 +27,7 @@ use crate::support::{Machine, Node, REGION, payload};
 async fn upgraded_from(machine: &Machine, format: &str) -> (Node, Secret) {
     let node = machine.form(Some(format)).await;
     let old = node.create("old").await;
-    node.stop();
+    node.stop().await;
     (machine.serve(None).await, old)
 }
 
@@ -112,11 +112,11 @@ async fn the_pull_role_and_payload_summaries_need_a_finalized_upgrade() {
     assert_eq!(summarized, Secret { registries: vec!["https://index.docker.io/v1/".into()], ..old });
     let replaced = node.acme.update(update("x"), CallOptions::default()).await.unwrap().secret.unwrap();
     assert_eq!(replaced.registries, ["https://index.docker.io/v1/"]);
-    node.stop();
+    node.stop().await;
 
     let node = machine.serve(None).await;
     assert_eq!(get_old(&node).await, replaced);
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn a_restricted_credential_needs_a_finalized_upgrade() {
     for grant in grants {
         create_credential(&node, grant).await.unwrap();
     }
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -169,7 +169,7 @@ async fn an_upgraded_region_keeps_history_only_after_its_operator_turns_it_on() 
     roll_back().await.unwrap();
     let access = AccessRequest { name: "old".into(), ..Default::default() };
     assert_eq!(node.acme.access(access, CallOptions::default()).await.unwrap().payload, payload("three"));
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn an_upgraded_region_waits_for_reports_of_backups_only_from_its_finalizat
     let reported = status().await.reported_backups.unwrap();
     assert_eq!(reported.last_ms, 7);
     assert!(reported.waiting_since_ms >= before.clock_ms, "{reported:?} began before {}", before.clock_ms);
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -221,7 +221,7 @@ async fn before_and_after_the_finalization_the_history_stands_in_for_the_replace
     for password in ["one", "two"] {
         assert_refused(set_password(password).await, "LOGIN_REPLACED");
     }
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -257,7 +257,7 @@ async fn creators_and_marks_of_date_changes_need_a_finalized_upgrade() {
     undo_after_date_changes(good.revision, "two").await.unwrap();
     let access = AccessRequest { name: "old".into(), ..Default::default() };
     assert_eq!(node.acme.access(access, CallOptions::default()).await.unwrap().payload, payload("good"));
-    node.stop();
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -302,5 +302,5 @@ async fn a_signed_revocation_always_disables_but_travels_only_after_a_finalized_
     finalize(&node).await;
     assert!(gateway.deliver_revocations(request).await.unwrap().into_inner().outstanding.is_empty());
     assert!(!works(&holder).await);
-    node.stop();
+    node.stop().await;
 }
