@@ -9,7 +9,12 @@ if [ "${0##*/}" != systemctl ]; then
     if [ -e "$root/hangs" ]; then exec sleep 600; fi
     if [ -e "$root/fails-at" ] && [[ "$SSH_ORIGINAL_COMMAND " == *"$(<"$root/fails-at") "* ]]; then exit 255; fi
 
-    mkdir -p "$root"
+    # A test makes hundreds of calls, so a call starts as few programs as possible.
+    if [ ! -e "$root/etc/pam.d/runuser" ]; then
+        mkdir -p "$root"/{etc/pam.d,run/systemd/system,var}
+        printf '%s:x:0:0::/:/bin/sh\n' root pi-region pi-gateway >"$root/etc/passwd"
+        printf '%s required pam_permit.so\n' auth session >"$root/etc/pam.d/runuser"
+    fi
     echo "$SSH_CONNECTION" >>"$root/calls"
     if [ -e "$root/profile" ]; then source "$root/profile"; fi
 
@@ -22,11 +27,8 @@ if [ "${0##*/}" != systemctl ]; then
     fi
     if [ "$breaks" = Before ]; then exit 255; fi
 
-    mkdir -p "$root"/{etc/pam.d,run/systemd/system,var}
-    printf '%s:x:0:0::/:/bin/sh\n' root pi-region pi-gateway >"$root/etc/passwd"
-    printf '%s required pam_permit.so\n' auth session >"$root/etc/pam.d/runuser"
-    unshare --mount sh -ec 'for dir in etc run var; do mount --bind "$0/$dir" /$dir; done
-        exec sh -c "$SSH_ORIGINAL_COMMAND"' "$root"
+    unshare --mount sh -ec 'mount --all --no-mtab --fstab "$0"
+        exec sh -c "$SSH_ORIGINAL_COMMAND"' "$1/fstab-${ADDRESS##*.}"
     if [ "$breaks" = After ]; then exit 255; fi
     exit
 fi

@@ -3,12 +3,11 @@
 //! commands with systemd, `sudo` and the packages.
 
 use std::fs::{self, Permissions};
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use pi_dev::{bin_dir, eventually};
+use pi_dev::bin_dir;
 use pi_test_support::privileges::may_not_mount;
 
 use crate::command::{output_of, succeed};
@@ -48,10 +47,7 @@ impl Machines {
         let config = dir.join("sshd_config").display().to_string();
         let arguments = ["--pid", "--kill-child", SSHD, "-De", "-f", &config];
         let sshd = Supervised::start(&dir.join("sshd.log"), Path::new("unshare"), &arguments).unwrap();
-        for machine in MACHINES {
-            let listens = || async { TcpStream::connect((cluster.host(machine), PORT)).ok() };
-            assert!(eventually("sshd listens", listens).await.is_ok(), "{}", sshd.output());
-        }
+        sshd.await_logged_times("Server listening", MACHINES.len()).await;
         Some(Self { _sshd: sshd, cluster, dir })
     }
 
@@ -204,20 +200,25 @@ fn write_files(cluster: &Generated, dir: &Path) {
     write("bin/login", include_str!("machine.sh"));
     write("bin/systemctl", include_str!("machine.sh"));
     write("operator-bin/ssh", &format!("#!/bin/sh\nexec /usr/bin/ssh -F '{here}/ssh_config' \"$@\"\n"));
+    for machine in MACHINES {
+        let root = cluster.root(machine);
+        let binds = ["etc", "run", "var"].map(|dir| format!("{}/{dir} /{dir} none bind\n", root.display()));
+        write(&format!("fstab-{machine}"), &binds.concat());
+    }
 
-    // The same key serves as the user's and as the hosts'.
-    succeed(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(dir.join("key")));
+    // The same key serves as the user's and as the hosts'. The default algorithms are slow enough
+    // to matter for hundreds of logins, so the key and the key exchange use OpenSSL's P-256.
+    succeed(Command::new("ssh-keygen").args(["-q", "-t", "ecdsa", "-N", "", "-f"]).arg(dir.join("key")));
     let key = fs::read_to_string(dir.join("key.pub")).unwrap();
     let known = MACHINES.iter().filter(|machine| **machine != UNKNOWN_KEY);
     let known: Vec<_> = known.map(|machine| format!("[{}]:{PORT} {key}", cluster.host(*machine))).collect();
     write("known_hosts", &known.concat());
 
-    // The default key exchange is slow enough to matter for hundreds of logins.
     write(
         "ssh_config",
         &format!(
             "Port {PORT}\nUser root\nIdentityFile {here}/key\nUserKnownHostsFile {here}/known_hosts\n\
-             KexAlgorithms curve25519-sha256\n"
+             KexAlgorithms ecdh-sha2-nistp256\n"
         ),
     );
     let addresses =
