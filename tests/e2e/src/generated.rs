@@ -19,6 +19,8 @@ use crate::{CommandOutput, Exit, Pi, Supervised, US};
 
 /// The machine of the gateway.
 pub const GATEWAY: u8 = 100;
+/// The nodes of a region for a test that needs no majority. Three nodes cost twice the CPU time.
+pub const ONE_NODE: &str = r#"nodes = { 1 = "@1" }"#;
 /// The nodes of the usual region.
 pub const THREE_NODES: &str = r#"nodes = { 1 = "@1", 2 = "@2", 3 = "@3" }"#;
 
@@ -74,13 +76,15 @@ impl Generated {
         Ok(cluster)
     }
 
-    /// Forms [`US`] of the nodes 1 to 3, on the machines of the same numbers.
+    /// Forms [`US`] of those of the nodes 1 to 3 that run, on the machines of the same numbers.
     ///
     /// # Errors
     /// The region does not become healthy.
     pub async fn form(&self) -> Result<()> {
-        let nodes = [1, 2, 3].map(|id| format!("--node={id}={0}:7102,{0}:7101", self.host(id)));
-        let form = ["cluster", "form", "-r", US, &nodes[0], &nodes[1], &nodes[2]];
+        let running = (1..=3).filter(|id| self.servers.contains_key(&(*id, "pi-region")));
+        let nodes = Vec::from_iter(running.map(|id| format!("--node={id}={0}:7102,{0}:7101", self.host(id))));
+        let form =
+            Vec::from_iter(["cluster", "form", "-r", US].into_iter().chain(nodes.iter().map(String::as_str)));
         let is_formed = || async {
             let pi = self.operator();
             pi.run(&form).await.ok()?;

@@ -4,3 +4,4 @@
 mod cluster_apply;
 mod generate;
 mod over_ssh;
+mod phrases;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pi_client::{CallOptions, Client, KeyFile, secrets};
 use pi_e2e::command::{execute, program, succeed};
-use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::generated::{GATEWAY, ONE_NODE, THREE_NODES};
 use pi_e2e::request::{patient, store};
 use pi_e2e::status::{healthy, status};
 use pi_e2e::{CommandOutput, EU, Exit, Generated, Pi, US, assert_has, eventually, payload, request};
@@ -16,8 +16,12 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use super::phrases::FORMATTED;
+
 const FIVE_NODES: &str = r#"nodes = { 1 = "@1", 2 = "@2", 3 = "@3", 4 = "@4", 5 = "@5" }"#;
 const SECOND_REGION: &str = "[regions.eu-west1]\nnodes = { 1 = \"@11\" }";
+/// Starts the note about a node that has left, unless a new node has its address.
+const STOP_REMOVED: &str = "stop the removed node";
 
 /// Runs `pi cluster VERB -f FILE`, and expects an exit code.
 async fn run(cluster: &Generated, verb: &str, options: &[&str], code: Exit) -> CommandOutput {
@@ -28,6 +32,12 @@ async fn formed(region: &str) -> Generated {
     let cluster = Generated::started(region).await.unwrap();
     assert_eq!(run(&cluster, "form", &[], Exit::Success).await.out, format!("region/{US} formed\n"));
     cluster
+}
+
+/// Two concurrent runs of `apply`, which both succeed.
+async fn apply_twice(cluster: &Generated) -> [CommandOutput; 2] {
+    let apply = || run(cluster, "apply", &[], Exit::Success);
+    tokio::join!(apply(), apply()).into()
 }
 
 /// Edits the file, generates and installs.
@@ -45,7 +55,7 @@ async fn assert_refused(cluster: &mut Generated, region: &str, conflicts: &[&str
     let machines: Vec<_> = (1..=GATEWAY).filter(|machine| cluster.bundle(*machine).exists()).collect();
     for machine in machines {
         let installed = cluster.install(machine, &cluster.bundle(machine), &[]).await.unwrap();
-        assert!(!installed.out.contains("formatted"), "{installed:#?}");
+        assert!(!installed.out.contains(FORMATTED), "{installed:#?}");
         if installed.code == Exit::Success {
             cluster.start(machine).await.unwrap();
         } else {
@@ -146,12 +156,9 @@ async fn apply_grows_and_shrinks_a_region_under_writes_and_refuses_outdated_file
     // The leader is among the removed nodes, and two runs work together.
     pi.transfer_leader(1).await;
     edit(&mut cluster, "nodes = { 3 = '@3', 4 = '@4', 5 = '@5' }\nremoved = [1, 2]").await;
-    for ran in <[_; 2]>::from(tokio::join!(
-        run(&cluster, "apply", &[], Exit::Success),
-        run(&cluster, "apply", &[], Exit::Success)
-    )) {
-        assert!(ran.out.ends_with(": nodes 3, 4, 5\n"), "{ran:?}");
-    }
+    let runs = apply_twice(&cluster).await;
+    assert!(runs.iter().all(|ran| ran.out.ends_with(": nodes 3, 4, 5\n")), "{runs:?}");
+    assert!(runs.iter().any(|ran| ran.err.contains(STOP_REMOVED)), "{runs:?}");
     assert_refused(&mut cluster, FIVE_NODES, &["Move 1 to `removed`", "Move 2 to `removed`"], &[3, 4, 5])
         .await;
 
@@ -222,11 +229,8 @@ async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
     assert_eq!(voters(&cluster.operator()).await, 3);
 
     edit(&mut cluster, replaced).await;
-    for ran in <[_; 2]>::from(tokio::join!(
-        run(&cluster, "apply", &[], Exit::Success),
-        run(&cluster, "apply", &[], Exit::Success)
-    )) {
-        assert!(!ran.err.contains("stop the removed node"), "node 4 runs in its place: {ran:?}");
+    for ran in apply_twice(&cluster).await {
+        assert!(!ran.err.contains(STOP_REMOVED), "node 4 runs in its place: {ran:?}");
     }
     assert_refused(&mut cluster, THREE_NODES, &["node 4 is a member", "Move 2 to `removed`"], &[1, 3, 4])
         .await;
@@ -235,28 +239,30 @@ async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
-    let mut cluster = formed(THREE_NODES).await;
-    for machine in [1, 2, 3, GATEWAY] {
+    let mut cluster = formed(ONE_NODE).await;
+    for machine in [1, GATEWAY] {
         cluster.wipe(machine).unwrap();
     }
 
-    // The nodes are still allowed to format, and the gateway has forgotten the region.
-    cluster.write_file(&format!("{THREE_NODES}\n{SECOND_REGION}")).unwrap();
+    // The node is still allowed to format, and the gateway has forgotten the region.
+    cluster.write_file(&format!("{ONE_NODE}\n{SECOND_REGION}")).unwrap();
     cluster.roll_out(&["--new"]).await.unwrap();
-    let formed = run(&cluster, "form", &[], Exit::Partial).await;
+    // Each request to the empty region is repeated until its timeout.
+    let briefly = ["--request-timeout=3s"];
+    let formed = run(&cluster, "form", &briefly, Exit::Partial).await;
     assert_eq!(formed.out, format!("region/{EU} formed\n"));
     assert_has(
         &formed.err,
         &["records that it was formed", "`pi cluster restore -f", "--again -r us-central1"],
     );
     assert_has(
-        &run(&cluster, "apply", &[], Exit::Partial).await.err,
+        &run(&cluster, "apply", &briefly, Exit::Partial).await.err,
         &["never forms a region", "`pi cluster restore -f"],
     );
 
     // Without the record, removed nodes show that the region is not new.
     std::fs::remove_file(cluster.path("formed").join(US)).unwrap();
-    cluster.write_file(&format!("{THREE_NODES}\nremoved = [4]")).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\nremoved = [2]")).unwrap();
     assert_has(&run(&cluster, "form", &["--wait=1s"], Exit::Error).await.err, &["lists removed nodes"]);
 
     run(&cluster, "form", &["--again"], Exit::Usage).await;
@@ -268,7 +274,7 @@ async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn form_creates_a_tenants_administrator_whose_file_git_ignores() {
-    let cluster = Generated::started("nodes = { 1 = '@1' }").await.unwrap();
+    let cluster = Generated::started(ONE_NODE).await.unwrap();
     let form = ["cluster", "form", "-f", &cluster.file(), "--tenant", "acme"];
     let formed = execute(cluster.operator().command(&form).unwrap().current_dir(cluster.path("")));
     formed.exits(Exit::Success);
@@ -281,7 +287,7 @@ async fn form_creates_a_tenants_administrator_whose_file_git_ignores() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn later_commands_notice_what_an_interrupted_form_left_undone() {
-    let cluster = formed("nodes = { 1 = '@1' }").await;
+    let cluster = formed(ONE_NODE).await;
     let record = cluster.path("formed").join(US);
     std::fs::remove_file(&record).unwrap();
     run(&cluster, "apply", &["--dry-run"], Exit::Success).await;
@@ -346,7 +352,7 @@ async fn a_gateway_takes_a_second_region_at_a_reload_and_keeps_its_watches() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_status_warns_of_a_gateways_certificate_until_it_is_renewed() {
     let mut cluster = Generated::empty().unwrap();
-    cluster.write_file("nodes = { 1 = '@1' }").unwrap();
+    cluster.write_file(ONE_NODE).unwrap();
     let lasting = std::fs::read_to_string(cluster.file()).unwrap();
     std::fs::write(cluster.file(), format!("certificate_days = 10\n{lasting}")).unwrap();
 
@@ -375,7 +381,7 @@ async fn the_status_warns_of_a_gateways_certificate_until_it_is_renewed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn form_names_a_node_whose_port_never_answers() {
-    let cluster = Generated::started(r#"nodes = { 1 = "@1" }"#).await.unwrap();
+    let cluster = Generated::started(ONE_NODE).await.unwrap();
     cluster.write_file(r#"nodes = { 1 = "@1", 2 = "@2" }"#).unwrap();
 
     // A listener that accepts no connection is as silent as a firewall that drops packets.
@@ -388,7 +394,7 @@ async fn form_names_a_node_whose_port_never_answers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn form_names_the_client_addresses_if_the_gateway_reaches_no_node() {
-    let mut cluster = Generated::started(r#"nodes = { 1 = "@1" }"#).await.unwrap();
+    let mut cluster = Generated::started(ONE_NODE).await.unwrap();
     cluster.stop(1);
 
     // Until the gateway has noticed the stop, it may report a lost request instead.

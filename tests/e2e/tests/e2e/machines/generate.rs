@@ -17,8 +17,10 @@ use std::io::Write as _;
 
 use pi_e2e::command::{path_with_programs, succeed};
 use pi_e2e::files::files_below;
-use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::generated::{GATEWAY, ONE_NODE, THREE_NODES};
 use pi_e2e::{CommandOutput, Exit, Generated, Pi, US, eventually};
+
+use super::phrases::{FORMATTED, NEEDS_RESTART};
 
 const NODES: [u8; 3] = [1, 2, 3];
 
@@ -140,7 +142,7 @@ async fn a_node_that_is_formatted_again_on_its_first_day_never_counts_towards_a_
     assert_fails(&install(&cluster, 2, &[]).await, "add 2 to `removed`");
 
     cluster.wipe(2).unwrap();
-    assert_succeeds(&install(&cluster, 2, &[]).await, "formatted");
+    assert_succeeds(&install(&cluster, 2, &[]).await, FORMATTED);
     cluster.stop(1);
     cluster.start(2).await.unwrap();
     cluster.start(3).await.unwrap();
@@ -160,7 +162,7 @@ async fn an_old_file_does_not_undo_the_rotation_of_a_seal_key() {
     const NEW_KEY: &str = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
     /// The start of the key's SHA-256.
     const NEW_ID: &str = "4bb06f8e4e3a7715";
-    let polls = format!("{THREE_NODES}\nsettings.seal = {{ poll_ms = 200, poll_failing_ms = 200 }}");
+    let polls = format!("{ONE_NODE}\nsettings.seal = {{ poll_ms = 200, poll_failing_ms = 200 }}");
     let mut cluster = Generated::started(&polls).await.unwrap();
     cluster.form().await.unwrap();
     let alice = cluster.tenant("alice").await;
@@ -179,22 +181,16 @@ async fn an_old_file_does_not_undo_the_rotation_of_a_seal_key() {
         }
         fs::write(&path, format!("pi-secrets-keys-v1\n{keys}\n")).unwrap();
         assert_succeeds(&cluster.generate(&[]).await.unwrap(), "Wrote hosts/");
-        for machine in NODES {
-            assert_succeeds(&install(&cluster, machine, &["--replace-seal-keys"]).await, "installed");
-        }
+        assert_succeeds(&install(&cluster, 1, &["--replace-seal-keys"]).await, "installed");
     }
 
     // The files come from an outdated copy of `keys`.
     fs::write(&path, format!("pi-secrets-keys-v1\n{old_key}\n")).unwrap();
     assert_succeeds(&cluster.generate(&[]).await.unwrap(), "Wrote hosts/");
-    for machine in NODES {
-        assert_succeeds(&install(&cluster, machine, &[]).await, "which has other keys");
-        assert_fails(&install(&cluster, machine, &["--replace-seal-keys"]).await, NEW_ID);
-        cluster.stop(machine);
-    }
-    for machine in NODES {
-        cluster.start(machine).await.unwrap();
-    }
+    assert_succeeds(&install(&cluster, 1, &[]).await, "which has other keys");
+    assert_fails(&install(&cluster, 1, &["--replace-seal-keys"]).await, NEW_ID);
+    cluster.stop(1);
+    cluster.start(1).await.unwrap();
     await_readable(&alice, "first").await;
 }
 
@@ -295,7 +291,7 @@ async fn a_region_that_was_set_up_by_hand_moves_to_the_file_and_is_renewed_witho
     for machine in [1, 2, 3, GATEWAY] {
         cluster.await_logged(machine, "reloaded the TLS certificates").await;
         cluster.await_logged(machine, "configuration reloaded").await;
-        assert!(!cluster.log(machine).contains("only after a restart"), "{}", cluster.log(machine));
+        assert!(!cluster.log(machine).contains(NEEDS_RESTART), "{}", cluster.log(machine));
     }
     assert_eq!(fs::read(cluster.root(1).join("etc/pi-region/us-central1-1.key")).unwrap(), key);
     create(&alice, "after").await;

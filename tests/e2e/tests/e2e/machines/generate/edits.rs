@@ -149,12 +149,14 @@ async fn no_message_advises_starting_over_while_a_removed_node_may_have_the_data
     let old = format!("{}:7101", cluster.host(1));
     assert!(fs::read_to_string(cluster.bundle(GATEWAY)).unwrap().contains(&old));
 
+    // Each request to the empty region is repeated until its timeout.
+    let refusal = async |verb: &str| {
+        let args = ["cluster", verb, "-f", &cluster.file(), "--wait=1s", "--request-timeout=3s"];
+        cluster.operator().ends(&args, Exit::Error).await
+    };
     for verb in ["apply", "form"] {
         let names_the_old_node = || async {
-            let ran = cluster
-                .operator()
-                .ends(&["cluster", verb, "-f", &cluster.file(), "--wait=1s"], Exit::Error)
-                .await;
+            let ran = refusal(verb).await;
             ran.err.contains(&format!("node 1 at {old}")).then_some(ran)
         };
         let ran = eventually("the error names the old node", names_the_old_node).await.unwrap();
@@ -163,13 +165,8 @@ async fn no_message_advises_starting_over_while_a_removed_node_may_have_the_data
 
     // Without recorded nodes, the removal may be long past.
     fs::write(cluster.path("formed/us-central1"), "This region was formed.\n").unwrap();
-    let names_both_cases = || async {
-        let ran = cluster
-            .operator()
-            .ends(&["cluster", "apply", "-f", &cluster.file(), "--wait=1s"], Exit::Error)
-            .await;
-        ran.err.contains("Only if their removal had finished").then_some(())
-    };
+    let names_both_cases =
+        || async { refusal("apply").await.err.contains("Only if their removal had finished").then_some(()) };
     eventually("the error names both cases", names_both_cases).await.unwrap();
 }
 

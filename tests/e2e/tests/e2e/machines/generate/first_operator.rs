@@ -5,10 +5,10 @@ use std::fs;
 use pi_e2e::{CommandOutput, Exit, Generated, Pi, US, assert_has};
 
 use super::{assert_fails, assert_refused, assert_succeeds};
+use crate::machines::phrases::OPERATOR_UNCHECKED;
 
 const ONE_REGION: &str = "nodes.1 = '@1'";
 const TWO_REGIONS: &str = "nodes.1 = '@1'\n[regions.eu-west1]\nnodes.1 = '@2'";
-const UNCHECKED: &str = "warning: cannot check whether the operator";
 
 async fn form(pi: &Pi, cluster: &Generated, options: &[&str]) -> CommandOutput {
     pi.run(&[&["cluster", "form", "-f", &cluster.file(), "--wait=2m"], options].concat()).await.unwrap()
@@ -35,7 +35,7 @@ async fn assert_kept_unchecked(cluster: &Generated, options: &[&str], cause: &st
 
     let generated = cluster.generate(options).await.unwrap();
     assert_succeeds(&generated, "replace the configured operator");
-    generated.reports(UNCHECKED).reports(cause);
+    generated.reports(&format!("warning: {OPERATOR_UNCHECKED}")).reports(cause);
     assert_eq!(configured(), before);
 }
 
@@ -68,7 +68,7 @@ async fn an_enabled_first_operator_stays_configured_and_form_names_it() {
     let (mut cluster, first) = taken_over_by_bob().await;
     cluster.write_file(TWO_REGIONS).unwrap();
     let generated = cluster.generate(&["--new"]).await.unwrap();
-    assert!(!generated.exits(Exit::Success).err.contains(UNCHECKED), "{generated:#?}");
+    assert!(!generated.exits(Exit::Success).err.contains(OPERATOR_UNCHECKED), "{generated:#?}");
     cluster.roll_out(&["--new"]).await.unwrap();
 
     let new_region = ["-r", "eu-west1"];

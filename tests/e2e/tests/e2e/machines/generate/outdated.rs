@@ -13,6 +13,7 @@ use pi_e2e::{CommandOutput, Exit, Generated};
 use pi_test_support::preload::shifted_clock;
 
 use super::{assert_fails, assert_succeeds, generated, install, run_rotate};
+use crate::machines::phrases::ADDS_RETIRED_KEY;
 
 const REPLACE: &[&str] = &["--replace-seal-keys"];
 const STEPS: [&str; 3] = ["add", "activate", "retire"];
@@ -123,7 +124,7 @@ async fn a_retired_seal_key_returns_only_for_a_restore_and_never_encrypts() {
     // Without the option, the node keeps its keys. The warning must not advise the option.
     let kept = cluster.install(1, &first.join(cluster.host(1)), &[]).await.unwrap();
     kept.succeeded();
-    assert!(kept.err.contains(REMEDY) && !kept.err.contains("--replace"), "{kept:#?}");
+    assert!(kept.err.contains(REMEDY) && !kept.err.contains(REPLACE[0]), "{kept:#?}");
 
     // The machine remembers the retired key after it has lost its key file.
     fs::remove_file(cluster.root(1).join("etc/pi-region/seal.keys")).unwrap();
@@ -132,7 +133,7 @@ async fn a_retired_seal_key_returns_only_for_a_restore_and_never_encrypts() {
 
     fs::write(cluster.path(SEAL_KEYS), &with_old_key).unwrap();
     assert_succeeds(&cluster.generate(&[]).await.unwrap(), "Wrote hosts/");
-    assert_succeeds(&install(&cluster, 1, REPLACE).await, "adds the retired seal key");
+    assert_succeeds(&install(&cluster, 1, REPLACE).await, ADDS_RETIRED_KEY);
     assert!(installed(&cluster, 1, "seal.keys") == with_old_key);
 
     assert_succeeds(&run_rotate(&cluster, "seal-key retire --force").await, "Next:");

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use pi_auth::pki::MONITOR_NAME;
 use pi_e2e::command::succeed;
-use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::generated::{GATEWAY, ONE_NODE};
 use pi_e2e::{Exit, Generated, assert_has, eventually};
 
 use super::{assert_fails, assert_succeeds, generated, install};
@@ -39,7 +39,7 @@ fn sh(cluster: &Generated, script: &str) -> String {
 
 /// A cluster whose `config` trusts `root`, with the chain `leaf`, `middle` in `user.crt`.
 async fn with_public_certificate() -> Generated {
-    let cluster = generated(THREE_NODES).await;
+    let cluster = generated(ONE_NODE).await;
     let settings = format!(
         "[ca]\ndefault_ca = ca\ndatabase = index\nnew_certs_dir = .\nrand_serial = yes\ndefault_md = sha256\n\
          policy = any\n[any]\ncommonName = supplied\n[authority]\nbasicConstraints = CA:TRUE\n\
@@ -49,13 +49,14 @@ async fn with_public_certificate() -> Generated {
     fs::write(cluster.path("ca.cnf"), settings).unwrap();
     sh(
         &cluster,
-        "for name in old root middle leaf; do openssl genrsa -out $name.key 2048; done
+        "for name in old root; do openssl ecparam -genkey -name prime256v1 -out $name.key; done
+        for name in middle leaf; do openssl genrsa -out $name.key 2048; done
         for name in old root; do openssl req -x509 -key $name.key -subj /CN=$name -days 3000 -out $name.crt; done
         sign middle root -1 1000 >middle.crt; sign leaf middle -1 300 >leaf.crt
         cat leaf.crt middle.crt >chain.crt; cp chain.crt user.crt; cp leaf.key keys/user.key
         cat keys/ca/ca.crt root.crt >trusted.crt",
     );
-    cluster.write_file(&format!("{THREE_NODES}\n{PUBLIC}")).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\n{PUBLIC}")).unwrap();
     assert_eq!(trust(&cluster).await, "");
     assert_accepted(&cluster, "plain PEM").await;
     cluster
@@ -244,10 +245,10 @@ async fn generate_refuses_a_key_beside_a_certificate_unless_git_ignores_the_file
     // A file that is also named as the key gets a rule.
     sh(&cluster, "cat leaf.key chain.crt >both.pem");
     let both = PUBLIC.replace("user.crt", "both.pem").replace("keys/user.key", "both.pem");
-    cluster.write_file(&format!("{THREE_NODES}\n{both}")).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\n{both}")).unwrap();
     assert_accepted(&cluster, "one file").await;
 
-    cluster.write_file(&format!("{THREE_NODES}\n{PUBLIC}")).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\n{PUBLIC}")).unwrap();
     for repository in ["true", "git init"] {
         sh(&cluster, &format!("{repository}; cat leaf.key chain.crt >user.crt"));
         let ran = cluster.generate(&[]).await.unwrap();
@@ -259,23 +260,25 @@ async fn generate_refuses_a_key_beside_a_certificate_unless_git_ignores_the_file
     }
 
     sh(&cluster, "cat leaf.key chain.crt >keys/user.crt");
-    cluster.write_file(&format!("{THREE_NODES}\n{}", PUBLIC.replace("user.crt", "keys/user.crt"))).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\n{}", PUBLIC.replace("user.crt", "keys/user.crt"))).unwrap();
     assert_accepted(&cluster, "moved").await;
 
-    cluster.write_file(&format!("{THREE_NODES}\n{PUBLIC}")).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\n{PUBLIC}")).unwrap();
     sh(&cluster, "cat leaf.key chain.crt >user.crt; echo /user.crt >>.gitignore");
     assert_accepted(&cluster, "ignored").await;
 }
 
 #[tokio::test]
 async fn generate_reports_a_rule_that_it_adds_to_an_existing_gitignore() {
+    const ADDED: &str = "Added the rule";
+
     let cluster = Generated::empty().unwrap();
-    cluster.write_file(THREE_NODES).unwrap();
-    assert!(!cluster.generate(&["--new"]).await.unwrap().out.contains("Added the rule"));
+    cluster.write_file(ONE_NODE).unwrap();
+    assert!(!cluster.generate(&["--new"]).await.unwrap().out.contains(ADDED));
 
     sh(&cluster, "sed -i /pibackup/d .gitignore");
     let printed = cluster.generate(&[]).await.unwrap().out;
-    assert!(printed.starts_with("Added the rule `*.pibackup*` to .gitignore\n"), "{printed}");
+    assert!(printed.starts_with(&format!("{ADDED} `*.pibackup*` to .gitignore\n")), "{printed}");
     assert_eq!(cluster.generate(&[]).await.unwrap().out, "Nothing changed.\n");
 }
 

@@ -12,14 +12,17 @@ use pi_e2e::{Exit, Generated, eventually};
 use super::{
     assert_ends, assert_fails, assert_succeeds, await_readable, create, generated, install, run_rotate,
 };
+use crate::machines::phrases::NEEDS_RESTART;
 
 const ALL: [u8; 4] = [1, 2, 3, GATEWAY];
+/// Starts the advice after a step that was taken.
+const NEXT: &str = "Next:";
 
 /// Takes a step, and checks that repeating it changes nothing.
 async fn take(cluster: &Generated, line: &str, text: &str) {
     assert_succeeds(&run_rotate(cluster, line).await, text);
     let before = files_below(&cluster.path(""));
-    assert_succeeds(&run_rotate(cluster, line).await, "Next:");
+    assert_succeeds(&run_rotate(cluster, line).await, NEXT);
     assert!(files_below(&cluster.path("")) == before, "{line}");
 }
 
@@ -92,7 +95,7 @@ async fn a_seal_key_is_rotated_only_as_far_as_all_nodes_have_followed() {
     }
     await_refusal(&cluster, "seal-key add", "does not encrypt with").await;
     let refused = run_rotate(&cluster, "seal-key add --wait 0").await.err;
-    assert!(refused.contains("install nothing") && !refused.contains("Next:"), "{refused}");
+    assert!(refused.contains("install nothing") && !refused.contains(NEXT), "{refused}");
 }
 
 #[tokio::test]
@@ -225,6 +228,7 @@ async fn a_reload_that_is_not_applied_raises_an_alarm_until_it_is() {
             cluster.start(machine).await.unwrap();
             await_status(&cluster, &format!("{alarm}: {server}")).await;
         }
+        cluster.await_logged(machine, NEEDS_RESTART).await;
         fs::write(&path, installed).unwrap();
         cluster.start(machine).await.unwrap();
     }

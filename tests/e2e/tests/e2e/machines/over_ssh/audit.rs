@@ -3,6 +3,7 @@
 use std::fs;
 
 use pi_e2e::files::{files_below, paths_below};
+use pi_e2e::generated::THREE_NODES;
 use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{CommandOutput, Exit, assert_has, eventually};
 use serde_json::Value;
@@ -27,7 +28,7 @@ fn column(ran: &CommandOutput, member: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn the_trails_of_removed_nodes_are_printed_and_verified_and_each_gap_has_an_exit_code() {
-    let Some((machines, alice)) = formed(SETTINGS).await else { return };
+    let Some((machines, alice)) = formed(&format!("{THREE_NODES}\n{SETTINGS}")).await else { return };
     let cluster = &machines.cluster;
     cluster.operator().eventually_ok(&["cluster", "transfer-leader", "--to", "2"]).await;
     create(&alice, "second").await;

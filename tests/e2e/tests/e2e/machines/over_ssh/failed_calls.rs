@@ -15,7 +15,9 @@ use pi_e2e::{CommandOutput, Exit, Pi, assert_has};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{CONFIRMED, PATIENTLY, back_up, create, formed, run, secrets, write_with_gateways};
+use super::{
+    CONFIRMED, PATIENTLY, WOULD, back_up, create, formed_with_gateways, run, secrets, write_with_gateways,
+};
 
 const MACHINES: [u8; 4] = [1, 2, 3, GATEWAY];
 /// One gateway has its own machine, and one shares that of a node.
@@ -123,7 +125,7 @@ impl Site {
 
     async fn assert_done(&self, command: &str, pids_before: &[String]) {
         let left = run(&self.machines, "deploy --dry-run", Exit::Success).await;
-        assert!(!left.contains("would"), "{left}");
+        assert!(!left.contains(WOULD), "{left}");
         assert_eq!(secrets(&self.alice).await, ["first"]);
 
         let pids = self.pids();
@@ -134,10 +136,7 @@ impl Site {
 
 #[tokio::test]
 async fn a_failed_call_is_reported_and_repeating_the_command_finishes_it() {
-    let Some((machines, alice)) = formed("").await else { return };
-    write_with_gateways(&machines, &GATEWAYS, THREE_NODES);
-    run(&machines, "deploy", Exit::Success).await;
-
+    let Some((machines, alice)) = formed_with_gateways(&GATEWAYS, THREE_NODES).await else { return };
     let mut site = Site { machines, alice, ids: [1, 2, 3] };
     let mut random = StdRng::seed_from_u64(pi_test_report::seed(1));
     let in_full = std::env::var("PI_TEST_EVERY_CALL").unwrap_or_default();

@@ -4,12 +4,12 @@
 use std::fs;
 
 use pi_e2e::files::assert_recorded;
-use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::generated::{GATEWAY, ONE_NODE, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{Exit, assert_has};
 
 use super::public_certificate::{PUBLIC, create_public_certificate, trust};
-use super::{assert_changes_nothing, formed, run};
+use super::{assert_changes_nothing, formed, prepend, run};
 
 /// The [`masked`] output of a command that changes nothing.
 async fn output(machines: &Machines, words: &str, code: Exit) -> String {
@@ -25,10 +25,9 @@ fn masked(machines: &Machines, printed: &str) -> String {
 
 #[tokio::test]
 async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrides() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(THREE_NODES).await else { return };
     let cluster = &machines.cluster;
-    let text = fs::read_to_string(cluster.file()).unwrap();
-    fs::write(cluster.file(), format!("gateway_names = ['pi.invalid']\n{text}")).unwrap();
+    prepend(&machines, "gateway_names = ['pi.invalid']");
     let deployed = masked(&machines, &run(&machines, "deploy", Exit::Success).await);
     let is_of_plan = |line: &&str| line.starts_with("The plan") || line.starts_with("- ");
     let plan = deployed.split_inclusive('\n').skip_while(|line| !is_of_plan(line)).take_while(is_of_plan);
@@ -62,21 +61,20 @@ async fn one_run_shows_every_mistake_and_a_forced_one_each_check_that_it_overrid
 
 #[tokio::test]
 async fn mistakes_in_the_file_hide_no_other_and_a_machine_that_is_down_hides_no_plan() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
     let cluster = &machines.cluster;
-    let text = fs::read_to_string(cluster.file()).unwrap();
 
-    let smaller = text.replace(&format!(", 3 = {:?}", cluster.host(3)), "");
-    fs::write(cluster.file(), format!("gateway_settings.lgo = 1\n{smaller}\nsettings.adit = 1")).unwrap();
-    assert_has(&output(&machines, "deploy", Exit::Error).await, &["`lgo`", "`adit`", "add 3 to `removed`"]);
+    cluster.write_file("nodes = { 2 = '@2' }\nsettings.adit = 1").unwrap();
+    prepend(&machines, "gateway_settings.lgo = 1");
+    assert_has(&output(&machines, "deploy", Exit::Error).await, &["`lgo`", "`adit`", "add 1 to `removed`"]);
 
-    fs::write(cluster.file(), format!("{text}\nsettings.audit.enabled = false")).unwrap();
-    let down = machines.inject(3, Fault::DisconnectsAt("install"));
+    cluster.write_file(&format!("{ONE_NODE}\nsettings.audit.enabled = false")).unwrap();
+    let down = machines.inject(GATEWAY, Fault::DisconnectsAt("install"));
     let printed = output(&machines, "deploy --dry-run", Exit::Error).await;
     assert_has(&printed, &["audit.enabled", "cannot connect with ssh"]);
     drop(down);
 
-    let config = cluster.root(2).join("etc/pi-region.toml");
+    let config = cluster.root(1).join("etc/pi-region.toml");
     fs::write(&config, fs::read_to_string(&config).unwrap() + "# by hand\n").unwrap();
     let printed = output(&machines, "deploy --dry-run --take-over", Exit::Success).await;
     assert_has(&printed, &[r#"--take-over overrides the check "changes by hand""#]);

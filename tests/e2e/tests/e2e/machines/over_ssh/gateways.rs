@@ -4,12 +4,17 @@ use std::fs;
 use std::process::Command;
 
 use pi_e2e::command::succeed;
-use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::generated::{GATEWAY, ONE_NODE};
 use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{Exit, assert_has};
 
 use super::public_certificate::{BOTH, PUBLIC, create_public_certificate, trust};
-use super::{CONFIRMED, back_up, formed, run, write_with_gateways};
+use super::{
+    CONFIRMED, MATCHES, back_up, form, formed, formed_with_gateways, prepend, run, write_with_gateways,
+};
+
+/// Ends the line that reports a gateway's successful restart.
+const RESTARTED: &str = " restarted\n";
 
 async fn assert_serves(machines: &Machines, gateway: u8) {
     let line = format!("get tenants --request-timeout 60s --server {}:7100", machines.cluster.host(gateway));
@@ -18,26 +23,21 @@ async fn assert_serves(machines: &Machines, gateway: u8) {
 
 #[tokio::test]
 async fn a_certificate_without_its_intermediate_never_reaches_the_last_gateway() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed_with_gateways(&BOTH, ONE_NODE).await else { return };
     let cluster = &machines.cluster;
-    write_with_gateways(&machines, &BOTH, THREE_NODES);
-    run(&machines, "deploy", Exit::Success).await;
     create_public_certificate(&machines).await;
 
     let choose = |name: &str| fs::copy(cluster.path(name), cluster.path("user.crt")).unwrap();
     let left = format!("keep serving: {}", cluster.host(BOTH[1]));
 
     // A certificate beside the file is checked before any gateway gets it.
-    write_with_gateways(&machines, &BOTH, &format!("{THREE_NODES}\n{PUBLIC}"));
-    for (name, cause) in
-        [("leaf.crt", "lacks an intermediate certificate"), ("other.crt", "is not valid for")]
-    {
+    write_with_gateways(&machines, &BOTH, &format!("{ONE_NODE}\n{PUBLIC}"));
+    for (name, command, code, cause) in [
+        ("other.crt", "deploy --dry-run", Exit::Error, "is not valid for"),
+        ("leaf.crt", "deploy", Exit::Partial, "lacks an intermediate certificate"),
+    ] {
         choose(name);
-        assert_has(
-            &run(&machines, "deploy --dry-run", Exit::Error).await,
-            &["clients would refuse user.crt", cause],
-        );
-        assert_has(&run(&machines, "deploy", Exit::Partial).await, &["clients would refuse user.crt", cause]);
+        assert_has(&run(&machines, command, code).await, &["clients would refuse user.crt", cause]);
         assert!(!cluster.root(BOTH[0]).join("etc/pi-gateway/tls.user_certificate").exists());
     }
 
@@ -56,13 +56,13 @@ async fn a_certificate_without_its_intermediate_never_reaches_the_last_gateway()
     // One with an absolute path lies on the machines, and shows its fault only after a restart.
     choose("leaf.crt");
     let absolute = PUBLIC.replace("user.crt", &cluster.path("user.crt").to_string_lossy());
-    write_with_gateways(&machines, &BOTH, &format!("{THREE_NODES}\n{absolute}"));
+    write_with_gateways(&machines, &BOTH, &format!("{ONE_NODE}\n{absolute}"));
     run(&machines, "deploy", Exit::Success).await;
     for command in ["restart --gateways", "restart --gateways", "deploy"] {
         let printed = run(&machines, command, Exit::Partial).await;
         let broken = format!("error: {}: the gateway does not serve", cluster.host(BOTH[0]));
         assert_has(&printed, &[&broken, "lacks an intermediate certificate", &left]);
-        assert!(!printed.contains("restarted"), "{printed}");
+        assert!(!printed.contains(RESTARTED), "{printed}");
         assert_serves(&machines, BOTH[1]).await;
     }
 
@@ -70,10 +70,10 @@ async fn a_certificate_without_its_intermediate_never_reaches_the_last_gateway()
     write_with_gateways(
         &machines,
         &BOTH,
-        &format!("{THREE_NODES}\n{}", PUBLIC.replace("user.crt", "chain.crt")),
+        &format!("{ONE_NODE}\n{}", PUBLIC.replace("user.crt", "chain.crt")),
     );
     assert_has(&run(&machines, "deploy", Exit::Success).await, &["Restart the servers"]);
-    run(&machines, "restart --gateways", Exit::Success).await;
+    assert_has(&run(&machines, "restart --gateways", Exit::Success).await, &[RESTARTED]);
     for gateway in BOTH {
         assert_serves(&machines, gateway).await;
     }
@@ -81,7 +81,7 @@ async fn a_certificate_without_its_intermediate_never_reaches_the_last_gateway()
 
 #[tokio::test]
 async fn the_last_gateway_gets_its_file_beside_a_dead_one_but_restarts_only_if_it_can_reconnect() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
     let cluster = &machines.cluster;
 
     // The machine's logins have no network, as if a firewall blocked new connections.
@@ -95,13 +95,13 @@ async fn the_last_gateway_gets_its_file_beside_a_dead_one_but_restarts_only_if_i
     assert_eq!(machines.pid(GATEWAY, "pi-gateway"), before);
     drop(fault);
 
-    write_with_gateways(&machines, &[9, GATEWAY], THREE_NODES);
+    write_with_gateways(&machines, &[9, GATEWAY], ONE_NODE);
     let printed = run(&machines, "deploy --renew", Exit::Partial).await;
     assert_has(
         &printed,
         &[
             &format!("{}: gateway: installed", cluster.host(GATEWAY)),
-            "1 of 5 machines failed",
+            "1 of 3 machines failed",
             "take it out of `gateways`",
         ],
     );
@@ -109,19 +109,12 @@ async fn the_last_gateway_gets_its_file_beside_a_dead_one_but_restarts_only_if_i
 
 #[tokio::test]
 async fn gateways_that_serve_nothing_are_all_changed() {
-    let Some((machines, _)) = formed("").await else { return };
-    let cluster = &machines.cluster;
-    write_with_gateways(&machines, &[1, 2], THREE_NODES);
-    run(&machines, "deploy", Exit::Success).await;
+    let Some((machines, _)) = formed_with_gateways(&[1, 2], "nodes = { 1 = '@2' }").await else { return };
 
     // The first gateway cannot serve before the node on the second one's machine runs.
-    for machine in [1, 2, 3] {
-        machines.systemctl(machine, "stop pi-region");
-    }
+    machines.systemctl(2, "stop pi-region");
     machines.systemctl(1, "stop pi-gateway");
-    machines.systemctl(3, "disable pi-region");
-    let printed = run(&machines, "deploy", Exit::Partial).await;
-    assert_has(&printed, &[&format!("1 of 3 machines failed: {}", cluster.host(3))]);
+    run(&machines, "deploy", Exit::Success).await;
 
     assert_serves(&machines, 1).await;
     assert_serves(&machines, 2).await;
@@ -129,10 +122,8 @@ async fn gateways_that_serve_nothing_are_all_changed() {
 
 #[tokio::test]
 async fn a_hanging_machine_counts_as_dead_but_a_failed_installation_stops_the_run() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed_with_gateways(&BOTH, ONE_NODE).await else { return };
     let cluster = &machines.cluster;
-    write_with_gateways(&machines, &BOTH, THREE_NODES);
-    run(&machines, "deploy", Exit::Success).await;
     machines.systemctl(BOTH[1], "kill --signal=STOP pi-gateway");
     let renewed = format!("{}: gateway: installed", cluster.host(BOTH[0]));
 
@@ -143,7 +134,7 @@ async fn a_hanging_machine_counts_as_dead_but_a_failed_installation_stops_the_ru
     drop(fault);
 
     let _no_login = machines.inject(BOTH[1], Fault::Profile("exit 255"));
-    let failed = format!("1 of 5 machines failed: {}", cluster.host(BOTH[1]));
+    let failed = format!("1 of 3 machines failed: {}", cluster.host(BOTH[1]));
     assert_has(&run(&machines, "deploy --renew", Exit::Partial).await, &[&renewed, &failed]);
 }
 
@@ -157,8 +148,8 @@ async fn an_outdated_public_ca_only_warns_unless_the_certificate_changes() {
         let (name, address) = (machines.name(machine), cluster.host(machine));
         format!("{{ host = '{name}', settings = {{ listen = '{address}:7100', monitor_listen = '{address}:7104' }} }}")
     });
-    let write = |nodes: &str, more: &str| {
-        cluster.write_file(&format!("nodes = {{ {nodes} }}\n{more}")).unwrap();
+    let write = |more: &str| {
+        cluster.write_file(&format!("{ONE_NODE}\n{more}")).unwrap();
         let text = fs::read_to_string(cluster.file()).unwrap();
         fs::write(
             cluster.file(),
@@ -166,21 +157,19 @@ async fn an_outdated_public_ca_only_warns_unless_the_certificate_changes() {
         )
         .unwrap();
     };
-    write("1 = '@1'", "");
-    run(&machines, "deploy --new", Exit::Success).await;
-    run(&machines, "form --config config", Exit::Success).await;
+    write("");
+    form(&machines).await;
 
     create_public_certificate(&machines).await;
     fs::copy(cluster.path("other.crt"), cluster.path("user.crt")).unwrap();
-    write("1 = '@1'", PUBLIC);
+    write(PUBLIC);
     run(&machines, "deploy", Exit::Success).await;
     run(&machines, "restart --gateways", Exit::Success).await;
 
     trust(&machines, "outdated.crt").await;
-    write("1 = '@1', 2 = '@2'", PUBLIC);
     let warning = "Warning: the gateways are checked only under their own names";
     assert_has(&run(&machines, "deploy --dry-run", Exit::Success).await, &[warning]);
-    assert_has(&run(&machines, "deploy --renew", Exit::Success).await, &[warning, "nodes 1, 2"]);
+    assert_has(&run(&machines, "deploy --renew", Exit::Success).await, &[warning, MATCHES]);
     assert_has(
         &run(&machines, "restart --gateways", Exit::Success).await,
         &[warning, "101.invalid restarted"],
@@ -191,9 +180,8 @@ async fn an_outdated_public_ca_only_warns_unless_the_certificate_changes() {
     fs::write(cluster.path("user.crt"), longer).unwrap();
     assert_has(&run(&machines, "deploy", Exit::Partial).await, &["clients would refuse user.crt"]);
 
-    write("1 = '@1', 2 = '@2'", &PUBLIC.replace("user.crt", &cluster.path("user.crt").to_string_lossy()));
-    let text = fs::read_to_string(cluster.file()).unwrap();
-    fs::write(cluster.file(), format!("gateway_names = ['other.invalid']\n{text}")).unwrap();
+    write(&PUBLIC.replace("user.crt", &cluster.path("user.crt").to_string_lossy()));
+    prepend(&machines, "gateway_names = ['other.invalid']");
     run(&machines, "deploy", Exit::Success).await;
     assert_has(
         &run(&machines, "restart --gateways", Exit::Partial).await,
@@ -203,7 +191,7 @@ async fn an_outdated_public_ca_only_warns_unless_the_certificate_changes() {
 
 #[tokio::test]
 async fn a_restore_reads_the_members_behind_a_gateway_whose_certificate_lacks_its_address() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
     create_public_certificate(&machines).await;
@@ -214,15 +202,14 @@ async fn a_restore_reads_the_members_behind_a_gateway_whose_certificate_lacks_it
             -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{name}"
     );
     succeed(Command::new("sh").args(["-ec", &issue]).current_dir(cluster.path("")));
-    cluster.write_file(&format!("{THREE_NODES}\n{PUBLIC}")).unwrap();
-    let text = fs::read_to_string(cluster.file()).unwrap();
-    fs::write(cluster.file(), format!("gateway_names = ['{name}']\n{text}")).unwrap();
+    cluster.write_file(&format!("{ONE_NODE}\n{PUBLIC}")).unwrap();
+    prepend(&machines, &format!("gateway_names = ['{name}']"));
     run(&machines, "deploy", Exit::Success).await;
     run(&machines, &format!("restart --gateways --server {name}:7100"), Exit::Success).await;
 
     let text = fs::read_to_string(cluster.file()).unwrap();
     let old_nodes = text.lines().find(|line| line.starts_with("nodes")).unwrap();
-    let new_nodes = format!("nodes = {{ 4 = '{}' }}\nremoved = [1, 2, 3]", cluster.host(4));
+    let new_nodes = format!("nodes = {{ 2 = '{}' }}\nremoved = [1]", cluster.host(4));
     fs::write(cluster.file(), text.replace(old_nodes, &new_nodes)).unwrap();
     let printed = run(&machines, &format!("{CONFIRMED} --dry-run --server {name}:7100"), Exit::Success).await;
     assert_has(&printed, &["still serves", "would be restored"]);
@@ -230,10 +217,8 @@ async fn a_restore_reads_the_members_behind_a_gateway_whose_certificate_lacks_it
 
 #[tokio::test]
 async fn a_list_of_balancers_with_the_operators_address_blocks_neither_a_restart_nor_its_correction() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed_with_gateways(&BOTH, ONE_NODE).await else { return };
     let cluster = &machines.cluster;
-    write_with_gateways(&machines, &BOTH, THREE_NODES);
-    run(&machines, "deploy", Exit::Success).await;
 
     let config = cluster.root(BOTH[0]).join("etc/pi-gateway.toml");
     let listed = format!("proxy_protocol_from = ['127.0.0.1']\n{}", fs::read_to_string(&config).unwrap());

@@ -1,23 +1,25 @@
 //! `deploy` with a cluster file that lacks an issuer.
 
-use pi_e2e::generated::THREE_NODES;
+use pi_e2e::generated::ONE_NODE;
+use pi_e2e::ssh::Machines;
 use pi_e2e::tokens::add_issuer_with_key_file;
 use pi_e2e::{Exit, US, assert_has};
 
-use super::{assert_changes_nothing, formed, run};
+use super::{assert_changes_nothing, form, run};
 
 #[tokio::test]
 async fn an_issuer_is_removed_only_after_its_credentials_were_disabled() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some(machines) = Machines::start().await else { return };
     let (cluster, pi) = (&machines.cluster, machines.cluster.operator());
+    cluster.write_file(ONE_NODE).unwrap();
     add_issuer_with_key_file(&cluster.path("cluster.toml"));
-    run(&machines, "deploy", Exit::Success).await;
+    form(&machines).await;
     for name in ["acme", "zeta"] {
         let options = format!("--tenant {name} --role pull --issuer ci --claim sub=job -r {US}");
         pi.line(&format!("credential create job {options}"), Exit::Success).await;
     }
 
-    cluster.write_file(THREE_NODES).unwrap();
+    cluster.write_file(ONE_NODE).unwrap();
     assert_changes_nothing(&machines, "deploy --dry-run", Exit::Error).await;
     let refusal = assert_changes_nothing(&machines, "deploy", Exit::Error).await;
     assert_has(&refusal, &["issuer(s) ci", "acme:job", "zeta:job"]);

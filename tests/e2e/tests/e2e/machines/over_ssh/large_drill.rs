@@ -7,31 +7,18 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::future::join_all;
-use pi_client::settings::{Options, Side};
-use pi_client::{Client, ConfigFile};
+use pi_e2e::generated::ONE_NODE;
 use pi_e2e::ssh::Machines;
-use pi_e2e::{Exit, US, assert_has, request};
+use pi_e2e::{Exit, assert_has, request};
 use serde_json::json;
 
-use super::{back_up, formed, run};
+use super::{back_up, client_of, formed, run};
 
 /// Gives a payload almost the largest size.
 const PASSWORD_BYTES: usize = 4_000;
 
 /// A region remembers at most 65,536 recent requests of one tenant.
 const TENANTS: [&str; 4] = ["one", "two", "three", "four"];
-
-/// Creates a tenant with a large quota.
-async fn client_of(machines: &Machines, tenant: &str) -> Client {
-    let cluster = &machines.cluster;
-    cluster.tenant(tenant).await;
-    cluster.operator().line(&format!("cluster set-quota {tenant} --secrets 1000000"), Exit::Success).await;
-
-    let config = ConfigFile::load(&cluster.path(&format!("../{tenant}.yaml")), |_| None).unwrap();
-    let settings = config.settings(&Options::default(), &|_| None, Side::Tenant).unwrap();
-    let builder = settings.client().unwrap().credential(settings.credential("pi").unwrap());
-    builder.region(US.parse().unwrap()).connect_lazy().unwrap()
-}
 
 /// The peak resident memory of a process of a drill, in kB.
 fn peak_of(process: &Path) -> Option<u64> {
@@ -58,13 +45,15 @@ async fn measured_drill(machines: &Machines) -> (String, u64) {
 
 #[tokio::test]
 async fn a_drill_opens_many_secrets() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
     let clients = join_all(TENANTS.map(|tenant| client_of(&machines, tenant))).await;
     let login = json!({"username": "bob", "password": "p".repeat(PASSWORD_BYTES)});
     let payload = &json!({"auths": {"r.example.com": login}}).to_string();
 
+    // Only a measurement repeats each drill.
+    let (sizes, runs) = std::env::var("PI_DRILL_SECRETS").map_or(("300".to_owned(), 1), |sizes| (sizes, 3));
     let mut stored = 1;
-    for size in std::env::var("PI_DRILL_SECRETS").unwrap_or("300".to_owned()).split(',') {
+    for size in sizes.split(',') {
         let size: usize = size.parse().unwrap();
         let store = async |index: usize| {
             _ = request::store(&clients[index % clients.len()], &format!("s{index}"), payload.clone().into())
@@ -75,7 +64,7 @@ async fn a_drill_opens_many_secrets() {
         back_up(&machines, "large.pibackup").await;
 
         let megabytes = machines.cluster.path("large.pibackup").metadata().unwrap().len() / 1_000_000;
-        for _ in 0..3 {
+        for _ in 0..runs {
             let begun = Instant::now();
             let (printed, peak) = measured_drill(&machines).await;
             assert_has(&printed, &[&format!("opened {size} secret(s)")]);

@@ -5,13 +5,13 @@ use std::process::Command;
 
 use pi_e2e::command::succeed;
 use pi_e2e::files::files_below;
-use pi_e2e::generated::GATEWAY;
-use pi_e2e::generated::THREE_NODES;
+use pi_e2e::generated::{GATEWAY, ONE_NODE, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{Exit, Generated, assert_has};
 
 use super::{
-    CONFIRMED, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets, write_with_gateways,
+    CONFIRMED, TWO_NODES, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets,
+    write_with_gateways,
 };
 
 const UNREADABLE: &str = "its members cannot be read";
@@ -22,9 +22,10 @@ fn shell(machines: &Machines, line: &str) {
 
 #[tokio::test]
 async fn the_configuration_of_a_cluster_with_the_same_name_is_refused() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
     back_up(&machines, "us.pibackup").await;
-    let other = Generated::formed().await.unwrap();
+    let other = Generated::started(ONE_NODE).await.unwrap();
+    other.form().await.unwrap();
     let config = other.path("config");
 
     let state = || {
@@ -41,7 +42,7 @@ async fn the_configuration_of_a_cluster_with_the_same_name_is_refused() {
 
 #[tokio::test]
 async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
-    let Some((machines, alice)) = formed("").await else { return };
+    let Some((machines, alice)) = formed(TWO_NODES).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
     create(&alice, "later").await;
@@ -50,29 +51,27 @@ async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
     cluster.operator().line(&line, Exit::Success).await;
     shell(&machines, "cp -a . ../production");
 
-    write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 4 = '@4' }\nremoved = [1, 2, 3]");
+    write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 3 = '@4' }\nremoved = [1, 2]");
     assert_has(
         &assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await,
         &["looks like a drill", "--drill`"],
     );
     fs::remove_file(cluster.path("config")).unwrap();
-    let no_login = [1, 2, 3].map(|machine| machines.inject(machine, Fault::Profile("exit 255")));
+    let no_login = [1, 2].map(|machine| machines.inject(machine, Fault::Profile("exit 255")));
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await, &["looks like a drill"]);
     drop(no_login);
 
     // One node without a majority serves nothing, so the restore stops it.
-    for machine in [1, 2] {
-        machines.systemctl(machine, "stop pi-region");
-    }
+    machines.systemctl(1, "stop pi-region");
     run(&machines, CONFIRMED, Exit::Success).await;
     assert_eq!(node_pids(&machines), [None, None, None]);
-    for machine in [1, 2, 3] {
+    for machine in [1, 2] {
         machines.systemctl(machine, "enable --now pi-region");
     }
     assert_eq!(secrets(&alice).await, ["first", "later"]);
 
     // The spare gateway serves a region of that name, but not production's.
-    write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 5 = '@4' }\nremoved = [1, 2, 3, 4]");
+    write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 4 = '@4' }\nremoved = [1, 2, 3]");
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await, &["looks like a drill"]);
 
     // Neither a new clone nor an operator of production alone can read that region's members.
@@ -88,13 +87,13 @@ async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
     }
 
     shell(&machines, "rm -r ./*; cp -a ../production/. .");
-    cluster.write_file("nodes = { 4 = '@4' }\nremoved = [1, 2, 3]").unwrap();
-    assert_has(&assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await, &["removed = [1, 2, 3, 4]"]);
-    for id in [5, 4] {
-        cluster.write_file(&format!("nodes = {{ 1 = '@1', 2 = '@2', 3 = '@3', {id} = '@4' }}")).unwrap();
+    cluster.write_file("nodes = { 3 = '@4' }\nremoved = [1, 2]").unwrap();
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await, &["removed = [1, 2, 3]"]);
+    for id in [4, 3] {
+        cluster.write_file(&format!("nodes = {{ 1 = '@1', 2 = '@2', {id} = '@4' }}")).unwrap();
         assert_has(
             &assert_changes_nothing(&machines, "deploy", Exit::Error).await,
-            &["its node 4 has joined a Raft group"],
+            &["its node 3 has joined a Raft group"],
         );
     }
 
@@ -107,13 +106,13 @@ async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
 
 #[tokio::test]
 async fn a_real_restore_from_a_new_clone_needs_a_configuration_or_stopped_nodes() {
-    let Some((machines, alice)) = formed("").await else { return };
+    let Some((machines, alice)) = formed(TWO_NODES).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
     shell(&machines, "cp -a . ../production; rm config");
 
-    // Two of the three machines are kept, for which `generate` refuses the edited file.
-    let edited = "nodes = { 4 = '@4', 5 = '@1', 6 = '@2' }\nremoved = [1, 2, 3]";
+    // One of the two machines is kept, for which `generate` refuses the edited file.
+    let edited = "nodes = { 3 = '@1' }\nremoved = [1, 2]";
     cluster.write_file(edited).unwrap();
     let printed = assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await;
     assert_has(&printed, &[UNREADABLE, "Add --config", "`systemctl disable --now pi-region`"]);
@@ -123,7 +122,7 @@ async fn a_real_restore_from_a_new_clone_needs_a_configuration_or_stopped_nodes(
         run(&machines, &format!("{CONFIRMED} --dry-run --config ../production/config"), Exit::Success).await;
     assert_has(&printed, &["still serves", "would be restored"]);
 
-    cluster.write_file(THREE_NODES).unwrap();
+    cluster.write_file(TWO_NODES).unwrap();
     cluster.generate(&[]).await.unwrap().succeeded();
     cluster.write_file(edited).unwrap();
     assert_has(
@@ -132,7 +131,7 @@ async fn a_real_restore_from_a_new_clone_needs_a_configuration_or_stopped_nodes(
     );
     shell(&machines, "rm config");
 
-    for machine in [1, 2, 3] {
+    for machine in [1, 2] {
         machines.systemctl(machine, "disable --now pi-region");
     }
     run(&machines, CONFIRMED, Exit::Success).await;
@@ -141,7 +140,7 @@ async fn a_real_restore_from_a_new_clone_needs_a_configuration_or_stopped_nodes(
 
 #[tokio::test]
 async fn a_restore_ignores_the_node_of_another_cluster_at_an_old_address() {
-    let Some((machines, alice)) = formed("").await else { return };
+    let Some((machines, alice)) = formed(THREE_NODES).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
 

@@ -1,6 +1,6 @@
 //! `pi cluster restart` does not cut a region off from its gateways.
 
-use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::generated::{GATEWAY, ONE_NODE, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{Exit, assert_has};
 
@@ -16,7 +16,7 @@ fn restarted(machines: &Machines, before: &[Option<String>; 3]) -> Vec<u8> {
 
 #[tokio::test]
 async fn restart_stops_after_the_first_node_that_no_gateway_reaches_and_the_repair_works() {
-    let Some((machines, alice)) = formed("").await else { return };
+    let Some((machines, alice)) = formed(THREE_NODES).await else { return };
     let cluster = &machines.cluster;
     let wrong = [1, 2, 3]
         .map(|id| format!("nodes.{id} = {{ host = '@{id}', settings.client_listen = '@{id}:7111' }}"));
@@ -54,7 +54,7 @@ async fn restart_stops_after_the_first_node_that_no_gateway_reaches_and_the_repa
 
 #[tokio::test]
 async fn the_check_does_not_trip_a_limit_on_logins() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
 
     // Without a shared connection, each call is a login. `ufw limit ssh` refuses the sixth.
     // A healthy run needs none, because each node reports its gateway within 5 s.
@@ -64,24 +64,22 @@ async fn the_check_does_not_trip_a_limit_on_logins() {
 }
 
 #[tokio::test]
-async fn a_check_that_cannot_run_stops_no_restart() {
-    const ONE_OUT_OF_REACH: &str =
-        "nodes = { 1 = '@1', 2 = '@2', 3 = { host = '@3', settings.client_listen = '@3:7111' } }";
-
-    let Some((machines, _)) = formed("").await else { return };
-    let cluster = &machines.cluster;
-
-    // Only the logins lack a network, and the nodes report the gateway.
-    let offline = r#"SSH_ORIGINAL_COMMAND="unshare --net $SSH_ORIGINAL_COMMAND""#;
-    let fault = machines.inject(GATEWAY, Fault::Profile(offline));
-    run(&machines, RESTART_REGION, Exit::Success).await;
-    drop(fault);
-
-    write_with_gateways(&machines, &[9], THREE_NODES);
+async fn restart_only_warns_if_no_gateway_of_the_file_serves() {
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
+    write_with_gateways(&machines, &[9], ONE_NODE);
     assert_has(
         &run(&machines, RESTART_REGION, Exit::Success).await,
         &["no gateway of cluster.toml was seen to serve"],
     );
+}
+
+#[tokio::test]
+async fn a_check_that_cannot_run_stops_no_restart() {
+    const ONE_OUT_OF_REACH: &str =
+        "nodes = { 1 = '@1', 2 = '@2', 3 = { host = '@3', settings.client_listen = '@3:7111' } }";
+
+    let Some((machines, _)) = formed(THREE_NODES).await else { return };
+    let cluster = &machines.cluster;
 
     // The first gateway's machine is dead, and the second one's accepts no login.
     cluster.write_file(ONE_OUT_OF_REACH).unwrap();

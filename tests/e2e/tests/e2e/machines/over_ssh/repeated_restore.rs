@@ -8,7 +8,8 @@ use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{Exit, Pi, assert_has};
 
 use super::{
-    CONFIRMED, RESTORE, assert_changes_nothing, back_up, create, node_pids, run, secrets, write_with_gateways,
+    CONFIRMED, RESTORE, TASKS, assert_changes_nothing, back_up, create, formed_with_gateways, node_pids, run,
+    secrets, write_with_gateways,
 };
 
 const OLD: &str = "nodes = { 1 = '@1' }";
@@ -21,13 +22,7 @@ const COST: [&str; 2] =
 
 /// A region on machine 1 with these gateways, and its backup with the secret `first`.
 async fn backed_up(gateways: &[u8]) -> Option<(Machines, Pi)> {
-    let machines = Machines::start().await?;
-    write_with_gateways(&machines, gateways, OLD);
-    run(&machines, "deploy --new", Exit::Success).await;
-    run(&machines, "form --config config", Exit::Success).await;
-
-    let alice = machines.cluster.tenant("alice").await;
-    create(&alice, "first").await;
+    let (machines, alice) = formed_with_gateways(gateways, OLD).await?;
     back_up(&machines, "us.pibackup").await;
     Some((machines, alice))
 }
@@ -207,21 +202,23 @@ async fn every_run_names_a_lost_site_first_and_ignores_its_returned_gateway() {
     let repeated = run(&machines, &format!("{RESTORE} {returned}"), Exit::Success).await;
 
     for printed in [first, repeated] {
-        let task = printed.lines().skip_while(|line| !line.contains("Next steps")).nth(1).unwrap();
+        let task = printed.lines().skip_while(|line| !line.contains(TASKS)).nth(1).unwrap();
         assert_has(task, &[&format!("no old node of us-central1 runs on {},", cluster.host(1))]);
     }
 }
 
 #[tokio::test]
 async fn no_task_stops_another_regions_node_on_an_old_machine() {
+    const STOP: &str = "systemctl disable";
+
     let Some((machines, _)) = backed_up(&[GATEWAY]).await else { return };
     machines.cluster.write_file(NEW).unwrap();
-    assert_has(&run(&machines, CONFIRMED, Exit::Success).await, &["no old node of us-central1 runs"]);
+    assert_has(&run(&machines, CONFIRMED, Exit::Success).await, &["no old node of us-central1 runs", STOP]);
 
     fs::remove_dir_all(machines.cluster.root(1)).unwrap();
     machines.cluster.write_file(&format!("{NEW}\n[regions.eu-west1]\n{OLD}")).unwrap();
     run(&machines, "deploy --new", Exit::Success).await;
 
     let repeated = run(&machines, RESTORE, Exit::Success).await;
-    assert!(!repeated.contains("systemctl disable"), "{repeated}");
+    assert!(!repeated.contains(STOP), "{repeated}");
 }

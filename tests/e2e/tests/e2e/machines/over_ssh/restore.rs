@@ -4,11 +4,14 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use pi_e2e::generated::GATEWAY;
+use pi_e2e::generated::{GATEWAY, ONE_NODE, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{Exit, assert_has};
 
-use super::{CONFIRMED, RESTORE, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets};
+use super::{
+    CONFIRMED, RESTORE, TWO_NODES, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets,
+};
+use crate::machines::phrases::{ADDS_RETIRED_KEY, NOT_STARTED, OPERATOR_UNCHECKED};
 
 /// Lets the nodes notice a changed key file quickly.
 const POLLS: &str = "settings.seal = { poll_ms = 200, poll_failing_ms = 200 }";
@@ -21,7 +24,7 @@ fn follow_advice(machines: &Machines, printed: &str) {
 
 #[tokio::test]
 async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repeated() {
-    let Some((machines, alice)) = formed(POLLS).await else { return };
+    let Some((machines, alice)) = formed(&format!("{TWO_NODES}\n{POLLS}")).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
     create(&alice, "given-up").await;
@@ -39,15 +42,15 @@ async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repea
 
     // Each run gets one step further.
     for (machine, step) in
-        [(3, "disable --now"), (1, "pi-region restore"), (2, "--set-aside 1,2,3 -"), (3, "enable --now")]
+        [(2, "disable --now"), (1, "pi-region restore"), (2, "--set-aside 1,2 -"), (2, "enable --now")]
     {
         let _fault = machines.inject(machine, Fault::DisconnectsAt(step));
         let printed = run(&machines, CONFIRMED, Exit::Partial).await;
         assert_has(&printed, &[&format!("error: {}: ", cluster.host(machine))]);
-        assert!(!printed.contains("is disabled") && !printed.contains("Unless a restore"), "{printed}");
+        assert!(!printed.contains(NOT_STARTED) && !printed.contains(ADDS_RETIRED_KEY), "{printed}");
     }
     let fault = machines.inject(GATEWAY, Fault::DisconnectsAt("install"));
-    assert_has(&run(&machines, CONFIRMED, Exit::Partial).await, &["nodes 4, 5, 6"]);
+    assert_has(&run(&machines, CONFIRMED, Exit::Partial).await, &["nodes 3, 4"]);
     drop(fault);
     assert_has(
         &run(&machines, CONFIRMED, Exit::Success).await,
@@ -59,20 +62,20 @@ async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repea
 
     create(&alice, "later").await;
     let printed = assert_changes_nothing(&machines, CONFIRMED, Exit::Success).await;
-    assert_has(&printed, &["an earlier run has restored this backup", "removed = [1, 2, 3, 4, 5, 6]"]);
+    assert_has(&printed, &["an earlier run has restored this backup", "removed = [1, 2, 3, 4]"]);
     assert_has(&printed, &["restored from us.pibackup by an earlier run"]);
     assert_eq!(secrets(&alice).await, ["first", "later"]);
 }
 
 #[tokio::test]
 async fn a_repeated_restore_still_fails_for_the_damaged_payloads() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
     back_up(&machines, "us.pibackup").await;
-    machines.cluster.write_file("nodes = { 4 = '@1' }\nremoved = [1, 2, 3]").unwrap();
+    machines.cluster.write_file("nodes = { 2 = '@1' }\nremoved = [1]").unwrap();
 
     // The first run fails after it has restored the data.
     let fault = machines.inject(GATEWAY, Fault::DisconnectsAt("systemctl show"));
-    assert_has(&run(&machines, CONFIRMED, Exit::Partial).await, &["node/4 has the backup's data"]);
+    assert_has(&run(&machines, CONFIRMED, Exit::Partial).await, &["node/2 has the backup's data"]);
     drop(fault);
 
     // The tests of `pi-region` show that it writes this number for a backup with such payloads.
@@ -85,13 +88,13 @@ async fn a_repeated_restore_still_fails_for_the_damaged_payloads() {
 
 #[tokio::test]
 async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_machines() {
-    let Some((machines, alice)) = formed(POLLS).await else { return };
+    let Some((machines, alice)) = formed(THREE_NODES).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
     create(&alice, "second").await;
     back_up(&machines, "later.pibackup").await;
 
-    cluster.write_file("nodes = { 4 = '@1', 5 = '@4', 6 = '@5' }\nremoved = [1, 2, 3]").unwrap();
+    cluster.write_file("nodes = { 4 = '@1' }\nremoved = [1, 2, 3]").unwrap();
     let unreachable = machines.inject(3, Fault::DisconnectsAt("describe"));
     assert_has(
         &assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await,
@@ -110,37 +113,37 @@ async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_mach
 
     let other = "restore -r us-central1 later.pibackup --yes";
     follow_advice(&machines, &assert_changes_nothing(&machines, other, Exit::Error).await);
-    assert_has(&run(&machines, other, Exit::Success).await, &["nodes 7, 8, 9"]);
+    assert_has(&run(&machines, other, Exit::Success).await, &["nodes 5\n"]);
     assert_eq!(secrets(&alice).await, ["first", "second"]);
     for node in ["node-1", "node-4"] {
         let kept = cluster.root(1).join("var/lib/pi-region/.set-aside").join(node);
         assert!(kept.join("marker.json").exists() && kept.join("db").exists(), "{node}");
     }
 
-    let earlier = "earlier nodes are missing: node 1, node 2, node 3, node 4, node 5, node 6. ";
+    let earlier = "earlier nodes are missing: node 1, node 2, node 3, node 4. ";
     assert_has(&alice.ends(&["secret", "audit", "second"], Exit::Success).await.err, &[earlier]);
     let (_, advice) = first.split_once("audit -f cluster.toml ").expect(&first);
     let of_all_nodes = advice.split(" >").next().unwrap().replace(" --node ID", "");
     let search = format!("audit {of_all_nodes} --secret alice/default/second");
     let printed = run(&machines, &search, Exit::Success).await;
     assert_has(&printed, &["create_secret"]);
-    assert_eq!(printed.matches(": whole, ").count(), 9, "{printed}");
+    assert_eq!(printed.matches(": whole, ").count(), 5, "{printed}");
 }
 
 #[tokio::test]
 async fn a_restore_refuses_the_backup_and_the_machine_of_another_cluster_with_the_same_names() {
-    let Some((machines, _)) = formed("").await else { return };
+    let Some((machines, _)) = formed(ONE_NODE).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
 
-    // Another team's keys, and a file that names this cluster's machines by mistake.
+    // Another team's keys, and a file that names this cluster's machine by mistake.
     let seal_keys = cluster.path("keys/regions/us-central1/seal.keys");
     let own_seal_keys = fs::read(&seal_keys).unwrap();
     for name in ["keys", "formed", "hosts"] {
         fs::remove_dir_all(cluster.path(name)).unwrap();
     }
     fs::remove_file(cluster.path("config")).unwrap();
-    cluster.write_file("nodes = { 4 = '@1', 5 = '@2', 6 = '@3' }\nremoved = [1, 2, 3]").unwrap();
+    cluster.write_file("nodes = { 2 = '@1' }\nremoved = [1]").unwrap();
     cluster.generate(&["--new"]).await.unwrap().succeeded();
     assert_has(
         &assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await,
@@ -153,17 +156,17 @@ async fn a_restore_refuses_the_backup_and_the_machine_of_another_cluster_with_th
 
 #[tokio::test]
 async fn the_printed_steps_undo_a_wrong_restore() {
-    let Some((machines, alice)) = formed("").await else { return };
+    let Some((machines, alice)) = formed(ONE_NODE).await else { return };
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
     create(&alice, "later").await;
 
     // A damaged marker is no obstacle.
-    fs::write(cluster.root(2).join("var/lib/pi-region/marker.json"), "").unwrap();
+    fs::write(cluster.root(1).join("var/lib/pi-region/marker.json"), "").unwrap();
     follow_advice(&machines, &run(&machines, CONFIRMED, Exit::Error).await);
     let printed = run(&machines, CONFIRMED, Exit::Success).await;
     assert_has(&printed, &["still serves", "delete its saved backup", "delete `.set-aside`"]);
-    assert!(!printed.contains("cannot check whether the operator"), "{printed}");
+    assert!(!printed.contains(OPERATOR_UNCHECKED), "{printed}");
     assert_has(&printed, &["may not have found every revocation"]);
     assert_eq!(secrets(&alice).await, ["first"]);
 

@@ -9,24 +9,12 @@ use pi_e2e::{Exit, Pi, US, assert_has};
 use pi_seal::kms::fake::FakePlugin;
 use serde_json::Value;
 
-use super::{CONFIRMED, assert_changes_nothing, back_up, create, run, run_with, secrets};
+use super::{CONFIRMED, assert_changes_nothing, back_up, create, formed, run, run_with, secrets};
 
 const OLD: &str = "nodes = { 1 = '@1' }";
 const NEW: &str = "nodes = { 2 = '@1' }\nremoved = [1]";
 const REVIEW: &str = "may not have found every revocation";
 const DISABLED: &str = "is disabled";
-
-/// The regions of `lines`, and the admin of the tenant alice with the secret `first`.
-async fn formed(lines: &str) -> Option<(Machines, Pi)> {
-    let machines = Machines::start().await?;
-    machines.cluster.write_file(lines).unwrap();
-    run(&machines, "deploy --new", Exit::Success).await;
-    run(&machines, "form --config config", Exit::Success).await;
-
-    let alice = machines.cluster.tenant("alice").await;
-    create(&alice, "first").await;
-    Some((machines, alice))
-}
 
 /// Creates a credential in every region, and returns its holder's `pi`.
 async fn holder(machines: &Machines, name: &str, options: &str) -> Pi {

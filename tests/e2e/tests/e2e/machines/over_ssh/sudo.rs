@@ -4,7 +4,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
-use pi_e2e::generated::GATEWAY;
+use pi_e2e::generated::{GATEWAY, ONE_NODE};
 use pi_e2e::ssh::{Fault, Injected, Machines};
 use pi_e2e::{Exit, assert_has};
 
@@ -17,8 +17,11 @@ echo "sudo: a password is required" >&2
 exit 1
 "#;
 
+/// What [`SUDO`] prints for a program that it does not allow.
+const REFUSAL: &str = "sudo: a password is required";
+
 /// Lets the logins be those of a user whose sudo allows only these programs.
-fn allow_only(machines: &Machines, programs: &str) -> [Injected; 4] {
+fn allow_only(machines: &Machines, programs: &str) -> [Injected; 2] {
     let dir = machines.cluster.root(0).join("user-bin");
     fs::create_dir_all(&dir).unwrap();
     for (name, script) in [("id", "#!/bin/sh\necho 1000\n"), ("sudo", SUDO)] {
@@ -27,27 +30,24 @@ fn allow_only(machines: &Machines, programs: &str) -> [Injected; 4] {
     }
 
     let profile = format!("export ALLOWED='{programs}' PATH='{}':$PATH", dir.display());
-    [1, 2, 3, GATEWAY].map(|machine| machines.inject(machine, Fault::Profile(&profile)))
+    [1, GATEWAY].map(|machine| machines.inject(machine, Fault::Profile(&profile)))
 }
 
 #[tokio::test]
 async fn sudo_needs_no_shell_and_a_restore_tries_runuser_before_it_stops_a_node() {
-    let Some((machines, alice)) = formed("").await else { return };
+    let Some((machines, alice)) = formed(ONE_NODE).await else { return };
     back_up(&machines, "us.pibackup").await;
 
     let rule = allow_only(&machines, "");
-    assert_has(
-        &run(&machines, "deploy", Exit::Partial).await,
-        &["cannot become root: sudo: a password is required"],
-    );
+    assert_has(&run(&machines, "deploy", Exit::Partial).await, &[&format!("cannot become root: {REFUSAL}")]);
     drop(rule);
 
     let rule = allow_only(&machines, "true pi-region systemctl");
     let printed = run(&machines, "deploy --renew", Exit::Success).await;
-    assert!(printed.contains("installed, reloaded") && !printed.contains("password"), "{printed}");
+    assert!(printed.contains("installed, reloaded") && !printed.contains(REFUSAL), "{printed}");
     run(&machines, "restart --gateways", Exit::Success).await;
 
-    machines.cluster.write_file("nodes = { 4 = '@1' }\nremoved = [1, 2, 3]").unwrap();
+    machines.cluster.write_file("nodes = { 2 = '@1' }\nremoved = [1]").unwrap();
     assert_has(
         &assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await,
         &["needs `sudo runuser -u pi-region"],
