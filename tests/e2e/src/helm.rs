@@ -9,6 +9,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -39,6 +40,8 @@ const PLACES: [Place; 2] = [
 ];
 /// The last number of the first gateway's address. A node's is its id.
 const FIRST_GATEWAY: u64 = 100;
+/// The pause before commands are repeated. Without it, starting them would take a whole core.
+const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
 /// The content of a Secret or a pod's directory, by the file's name.
 pub type Mounted = BTreeMap<String, Vec<u8>>;
@@ -171,7 +174,14 @@ impl Releases {
 
     /// Repeats commands until they print `text`, whatever their exit code. Returns their outputs.
     pub async fn await_printed(&self, commands: &str, text: &str) -> String {
-        let prints = || async { Some(self.run(commands).await.printed()).filter(|it| it.contains(text)) };
+        let prints = || async {
+            let printed = self.run(commands).await.printed();
+            if printed.contains(text) {
+                return Some(printed);
+            }
+            tokio::time::sleep(REPEAT_AFTER).await;
+            None
+        };
         match eventually(text, prints).await {
             Ok(printed) => printed,
             Err(error) => panic!("{error}: {commands}: {:#?}", self.run(commands).await),

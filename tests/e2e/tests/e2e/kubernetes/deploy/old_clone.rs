@@ -14,29 +14,33 @@ async fn only_force_removes_a_name_the_backups_or_a_region() {
     let backups = "{enabled: true, upload: {image: localhost/upload:1, envFrom: [{secretRef: {name: key}}]}}";
     operator.write("values.yaml", &WITHOUT_BACKUPS.replace("{enabled: false}", backups));
 
-    let gateway = ", { host = '127.0.0.1.invalid', region = 'eu-west1' }]\n";
-    let region =
-        format!("[regions.eu-west1]\nnodes = [1]\nkubernetes.namespace = '{}-eu'\n", operator.namespace);
-    operator.edit("' }]\n", &format!("' }}{gateway}{region}"));
-    assert_has(&operator.ok("deploy --new -r us-central1").await, &["lacks the Secret key"]);
+    let region = operator.add_region();
+    let others = "Deploy the other regions: `pi cluster deploy -f cluster.toml`";
+    assert_has(
+        &operator.ok("deploy --new -r us-central1").await,
+        &["lacks the Secret key", "region/us-central1 installed", others],
+    );
 
     operator.edit(name, "");
-    operator.edit(&format!("{gateway}{region}"), "]\n");
+    operator.edit(&region, "]\n");
     operator.write("values.yaml", WITHOUT_BACKUPS);
-    let losses = ["lose pi.invalid", "lose region eu-west1", "no longer take scheduled backups", "--force"];
-    operator.refused("deploy", &losses).await;
-
-    assert_has(&operator.ok("deploy --force").await, &["lose pi.invalid", "Uninstall region eu-west1"]);
-    operator.ok("deploy").await;
+    let overridden = [
+        r#"--force overrides the check "names": gateway 127.0.0.1 would lose pi.invalid"#,
+        r#"--force overrides the check "regions": the gateways would lose region eu-west1"#,
+        r#"--force overrides the check "backups": region us-central1 would no longer take scheduled backups"#,
+        "Uninstall region eu-west1",
+    ];
+    assert_has(&operator.ok("deploy --force").await, &overridden);
+    operator.ok("deploy --dry-run").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_administrator_learns_how_to_do_without_the_policy() {
-    let Some(operator) = Operator::installed().await else { return };
+    let Some(operator) = Operator::new().await else { return };
     operator
-        .ok("kubectl -n $NS create serviceaccount admin
+        .ok("generate --new; rotate ca add; rotate ca activate; by_hand; rotate ca retire
+             kubectl -n $NS create serviceaccount admin
              kubectl -n $NS create rolebinding admin --clusterrole cluster-admin --serviceaccount $NS:admin
-             rotate ca add && deploy && rotate ca activate && deploy && rotate ca retire
              token=$(kubectl -n $NS create token admin)
              cp $KUBECONFIG ~/admin && export KUBECONFIG=~/admin
              kubectl config set-credentials of-namespace --token $token

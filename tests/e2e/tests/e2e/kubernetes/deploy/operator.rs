@@ -10,11 +10,18 @@ use pi_e2e::files::{files_below, root};
 use pi_e2e::{CommandOutput, ControlPlane, Exit, Releases, Sandbox, US, assert_has, tenant};
 use tempfile::TempDir;
 
-/// The shell's functions. No pod runs, so Helm must not wait for the chart's hook.
+/// The shell's functions. No pod runs, so Helm must not wait for the chart's hook. `by_hand`
+/// applies the generated files as `deploy` does, but without its checks.
 const FUNCTIONS: &str = r#"
 deploy() { pi cluster deploy -f cluster.toml --wait "$WAIT" --chart "$CHART" "$@" -- --no-hooks; }
 restore() { pi cluster restore -f cluster.toml -r us-central1 --wait "$WAIT" --chart "$CHART" "$@" -- --no-hooks; }
 rotate() { pi-region rotate "$@" cluster.toml --force; }
+generate() { pi-region generate cluster.toml "$@"; }
+apply_secrets() { kubectl apply --server-side --validate=false -f us-central1/secrets.yaml; }
+by_hand() {
+    helm upgrade pi "$CHART" --install -n "$NS" --create-namespace -f us-central1/values.yaml -f values.yaml \
+        --no-hooks --disable-openapi-validation --description 'pi cluster deploy' "$@" && apply_secrets
+}
 "#;
 
 pub struct Operator {
@@ -51,10 +58,10 @@ impl Operator {
         Some(this)
     }
 
-    /// Like [`Self::new`], after `deploy --new`.
+    /// Like [`Self::new`], with the keys and the Helm release.
     pub async fn installed() -> Option<Self> {
         let this = Self::new().await?;
-        this.ok("deploy --new").await;
+        this.ok("generate --new && by_hand").await;
         Some(this)
     }
 
@@ -79,6 +86,17 @@ impl Operator {
         let text = fs::read_to_string(self.path("cluster.toml")).unwrap();
         assert!(text.contains(old), "{old:?} in {text}");
         self.write("cluster.toml", &text.replace(old, new));
+    }
+
+    /// Adds the region `eu-west1`, and returns the text that the cluster file has gained.
+    pub fn add_region(&self) -> String {
+        let added = format!(
+            ", {{ host = '127.0.0.1.invalid', region = 'eu-west1' }}]\n\
+             [regions.eu-west1]\nnodes = [1]\nkubernetes.namespace = '{}-eu'\n",
+            self.namespace
+        );
+        self.edit("' }]\n", &format!("' }}{added}"));
+        added
     }
 
     /// Runs commands in the directory. `$NS` is the namespace.
@@ -138,14 +156,20 @@ impl Operator {
     }
 }
 
-/// A serving region of the nodes 1, 2 and 3, which `deploy` has installed.
-pub async fn serving_region(sandbox: &Sandbox) -> (Releases, Operator) {
-    let mut region = Releases::in_sandbox(sandbox);
-    region.write_file(&[(US, &[1, 2, 3])]);
+/// Starts and forms the cluster file's region, beside a control plane that does not have it yet.
+pub async fn form_region(region: &mut Releases) -> Operator {
     let operator = Operator::of_running_region(ControlPlane::start(&[]).await.unwrap(), region.path(""));
-
-    operator.ok("WAIT=1s deploy --new").await;
+    operator.ok("generate --new").await;
     region.roll_out(US).await;
     region.ok("pi cluster form -f cluster.toml").await;
+    operator
+}
+
+/// A serving region of these nodes, with its Helm release.
+pub async fn serving_region(sandbox: &Sandbox, nodes: &[u64]) -> (Releases, Operator) {
+    let mut region = Releases::in_sandbox(sandbox);
+    region.write_file(&[(US, nodes)]);
+    let operator = form_region(&mut region).await;
+    operator.ok("by_hand").await;
     (region, operator)
 }

@@ -1,6 +1,8 @@
 //! The right Kubernetes cluster and namespace, and the programs and permissions for them.
 
-use pi_e2e::{ControlPlane, assert_has, tenant};
+use std::fs;
+
+use pi_e2e::{ControlPlane, Exit, Releases, assert_has, tenant};
 use serde_json::json;
 
 use super::operator::Operator;
@@ -50,7 +52,7 @@ async fn a_formed_region_needs_its_namespace_and_no_other_region_may_run_there()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_refused_region_stops_all_and_r_changes_only_another() {
-    let Some(operator) = Operator::installed().await else { return };
+    let Some(operator) = Operator::new().await else { return };
     let second = format!("[regions.eu]\nnodes = [1]\nkubernetes.namespace = '{}'\n", tenant("second"));
     operator.edit(
         "}]\n",
@@ -71,22 +73,27 @@ async fn one_refused_region_stops_all_and_r_changes_only_another() {
     let refusal = ["cannot read region eu", "of the context broken", "add -r REGION"];
     operator.refused(&format!("{broken} && deploy --new"), &refusal).await;
 
-    let printed = operator.ok(&format!("{broken} && deploy --new -r us-central1")).await;
-    assert_has(
-        &printed,
-        &["region/us-central1 installed", "Deploy the other regions: `pi cluster deploy -f cluster.toml`"],
-    );
+    let printed = operator.ok(&format!("{broken} && deploy --new --dry-run -r us-central1")).await;
+    assert_has(&printed, &["region/us-central1 passes the checks"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn machines_refuse_the_options_for_kubernetes() {
-    let Some(operator) = Operator::new().await else { return };
-    operator.write(
-        "cluster.toml",
-        "name = 'pi'\ngateways = ['127.0.0.1']\n[regions.eu]\nnodes.1 = '127.0.0.1'\n",
-    );
-    for option in ["--hold 1", "--chart a", "--kube-context a", "-- --atomic"] {
-        let deploy = format!("pi cluster deploy -f cluster.toml {option}");
-        operator.refused(&deploy, &["is only for regions in Kubernetes"]).await;
+    let directory = Releases::empty();
+    let on_machines = "name = 'pi'\ngateways = ['127.0.0.1']\n[regions.eu]\nnodes.1 = '127.0.0.1'\n";
+    fs::write(directory.path("cluster.toml"), on_machines).unwrap();
+
+    for (option, name) in [
+        ("--hold 1", "--hold"),
+        ("--chart a", "--chart"),
+        ("--kube-context a", "--kube-context"),
+        ("-- --atomic", "an argument after --"),
+    ] {
+        let ran = directory.run(&format!("pi cluster deploy -f cluster.toml {option}")).await;
+        let refusal = format!(
+            "error: {name} is only for regions in Kubernetes, but cluster.toml describes machines. Leave it out\n"
+        );
+        assert_eq!((ran.code, ran.err), (Exit::Usage, refusal));
     }
+    assert_eq!(directory.ok("ls -A").await, "cluster.toml\n");
 }

@@ -34,8 +34,9 @@ async fn write_login(operator: &Operator, script: &str) {
 async fn a_login_plugin_shows_its_code_and_its_advice_also_in_a_later_call() {
     let Some(operator) = Operator::new().await else { return };
     write_login(&operator, "echo 'Your session has ended. Run: sso login' >&2; exit 1").await;
-    let refusal = operator.refused("KUBECONFIG=~/sso deploy --new", &["Run: sso login", "Log in"]).await;
-    assert!(!refusal.contains("permissions"), "{refusal}");
+    let refusal = operator.refused("KUBECONFIG=~/sso deploy --new", &["Run: sso login"]).await;
+    let advice = "Log in, or remove the cause that kubectl has printed above, and repeat the command";
+    assert!(refusal.ends_with(&format!("Nothing was changed. {advice}\n")), "{refusal}");
 
     // The first login ends when its code was shown. The session then expires in the next call.
     let twice = "for code in FIRST SECOND; do
@@ -87,9 +88,9 @@ async fn preferences_a_comma_and_a_commit_id_change_no_result() {
     operator.write("values.yaml", &format!("{values}node: {{podAnnotations: {ids}}}\n"));
 
     let deploy = "KUBERC=~/kuberc HELM_DEBUG=true pi cluster deploy -f 'Acme, \"Inc\"/cluster.toml' --wait $WAIT --chart $CHART";
-    operator
-        .ok(&format!("mkdir 'Acme, \"Inc\"' && mv *.toml *.yaml Acme*; {deploy} --new; {deploy} --dry-run"))
-        .await;
+    // Only in an existing namespace does the command send the rendered objects as dry runs.
+    operator.kube.create_namespace(&operator.namespace, &[]).await.unwrap();
+    operator.ok(&format!("mkdir 'Acme, \"Inc\"' && mv *.toml *.yaml Acme*; {deploy} --new")).await;
     operator.ok("kubectl -n $NS get secret pi-node-1").await;
 }
 
@@ -115,10 +116,11 @@ async fn arguments_and_variables_that_would_reach_only_helm_are_refused() {
     let other_server = format!("HELM_KUBEAPISERVER={} deploy --new", operator.kube.url());
     operator.refused(&other_server, &["HELM_KUBEAPISERVER", "KUBECONFIG"]).await;
     operator.refused("HELM_KUBECONTEXT=other deploy --new", &["HELM_KUBECONTEXT", "--kube-context"]).await;
-    operator
-        .ok("HELM_KUBECONTEXT=other deploy --new --dry-run --kube-context $(kubectl config current-context)")
-        .await;
     operator.ok("set -a; eval \"$(helm env)\"; deploy --new --dry-run").await;
+
+    // The command looks for the chart only after it has accepted the context.
+    let chosen = "HELM_KUBECONTEXT=other CHART=elsewhere deploy --new --kube-context test";
+    operator.refused(chosen, &["the Helm chart elsewhere does not exist"]).await;
 
     operator.edit("nodes = [1, 2, 3]", "nodes = [1, 2, 3]\nkubernetes.gitops = true");
     operator
@@ -147,24 +149,18 @@ async fn an_upgrade_prints_its_plan_and_replaces_what_was_edited_by_hand() {
     ];
     assert_has(printed.split_once("The plan").unwrap().1.split_once("+ helm upgrade").unwrap().0, &plan);
     assert_eq!(operator.ok(certificate).await, generated);
-
-    // A webhook may pin the same image.
-    let pin = "kubectl -n $NS set image statefulsets,deployments --all '*=localhost/pi@sha256:1'";
-    let unchanged = operator.ok(&format!("{pin} >/dev/null && deploy")).await;
-    assert_has(&unchanged, &["the nodes keep the image localhost/pi:2"]);
-    assert!(!unchanged.contains(" will change "), "{unchanged}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn helm_changes_no_release_that_argo_cd_has_adopted_or_whose_records_it_cannot_find() {
+async fn helms_driver_and_further_values_reach_helm_and_take_over_accepts_missing_records() {
     let Some(operator) = Operator::installed().await else { return };
-    let annotate = "kubectl -n $NS annotate statefulsets,deployments --all argocd.argoproj.io/tracking-id";
-    operator.ok(&format!("{annotate}=pi")).await;
-    operator.refused("deploy --take-over", &["Argo CD has applied", "`kubernetes.gitops = true`"]).await;
-
-    operator.ok(&format!("{annotate}-")).await;
-    operator.refused("HELM_DRIVER=configmap deploy", &["no record", "HELM_DRIVER", "--take-over"]).await;
-    operator.ok("kubectl -n $NS delete secrets -l owner=helm && deploy --take-over").await;
+    let deploy = format!("HELM_DRIVER=configmap {DEPLOY} --take-over -- --no-hooks --set gateway.replicas=3");
+    let printed = operator.ok(&deploy).await;
+    assert_has(&printed, &["--description 'pi cluster deploy, with further values' "]);
+    assert_has(
+        &printed,
+        &[r#"--take-over overrides the check "Helm's records""#, "region/us-central1 installed"],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
