@@ -54,7 +54,7 @@ async fn restart_stops_after_the_first_node_that_no_gateway_reaches_and_the_repa
 
 #[tokio::test]
 async fn the_check_does_not_trip_a_limit_on_logins() {
-    let Some((machines, _)) = formed(ONE_NODE).await else { return };
+    let Some((machines, _)) = formed(THREE_NODES).await else { return };
 
     // Without a shared connection, each call is a login. `ufw limit ssh` refuses the sixth.
     // A healthy run needs none, because each node reports its gateway within 5 s.

@@ -94,7 +94,7 @@ async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_mach
     create(&alice, "second").await;
     back_up(&machines, "later.pibackup").await;
 
-    cluster.write_file("nodes = { 4 = '@1' }\nremoved = [1, 2, 3]").unwrap();
+    cluster.write_file("nodes = { 4 = '@1', 5 = '@4' }\nremoved = [1, 2, 3]").unwrap();
     let unreachable = machines.inject(3, Fault::DisconnectsAt("describe"));
     assert_has(
         &assert_changes_nothing(&machines, CONFIRMED, Exit::Error).await,
@@ -113,21 +113,21 @@ async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_mach
 
     let other = "restore -r us-central1 later.pibackup --yes";
     follow_advice(&machines, &assert_changes_nothing(&machines, other, Exit::Error).await);
-    assert_has(&run(&machines, other, Exit::Success).await, &["nodes 5\n"]);
+    assert_has(&run(&machines, other, Exit::Success).await, &["nodes 6, 7"]);
     assert_eq!(secrets(&alice).await, ["first", "second"]);
     for node in ["node-1", "node-4"] {
         let kept = cluster.root(1).join("var/lib/pi-region/.set-aside").join(node);
         assert!(kept.join("marker.json").exists() && kept.join("db").exists(), "{node}");
     }
 
-    let earlier = "earlier nodes are missing: node 1, node 2, node 3, node 4. ";
+    let earlier = "earlier nodes are missing: node 1, node 2, node 3, node 4, node 5. ";
     assert_has(&alice.ends(&["secret", "audit", "second"], Exit::Success).await.err, &[earlier]);
     let (_, advice) = first.split_once("audit -f cluster.toml ").expect(&first);
     let of_all_nodes = advice.split(" >").next().unwrap().replace(" --node ID", "");
     let search = format!("audit {of_all_nodes} --secret alice/default/second");
     let printed = run(&machines, &search, Exit::Success).await;
     assert_has(&printed, &["create_secret"]);
-    assert_eq!(printed.matches(": whole, ").count(), 5, "{printed}");
+    assert_eq!(printed.matches(": whole, ").count(), 7, "{printed}");
 }
 
 #[tokio::test]
