@@ -26,10 +26,10 @@ pub const US: &str = "us-central1";
 /// The second of the two regions.
 pub const EU: &str = "eu-west1";
 
-/// Limits concurrent clusters to two for each core. Each has up to six nodes that fsync.
+/// Limits concurrent clusters to three for each core. Each has up to six nodes that fsync.
 static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    Arc::new(Semaphore::new((2 * cores).min(SLOTS_MAX)))
+    Arc::new(Semaphore::new((3 * cores).min(SLOTS_MAX)))
 });
 /// `pi-dev` has ports for 40 clusters, and other test programs need some of them.
 const SLOTS_MAX: usize = 20;

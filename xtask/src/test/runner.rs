@@ -42,8 +42,7 @@ impl Job {
     pub fn new(program: &Program, selection: &Selection) -> Self {
         let name = program.name();
 
-        let usual_threads =
-            if WAITING.contains(&name.as_str()) { (3 * cores()).div_ceil(2) } else { cores() };
+        let usual_threads = if WAITING.contains(&name.as_str()) { 2 * cores() } else { cores() };
         let threads = std::env::var("RUST_TEST_THREADS").ok().and_then(|threads| threads.parse().ok());
         let threads = threads.unwrap_or(usual_threads);
 
