@@ -95,8 +95,8 @@ async fn no_dry_run_changes_a_region_or_a_file() {
     assert_eq!(eventually("the real change is audited", audited).await.unwrap(), 1);
 }
 
-/// The command line with `--dry-run` at each position. All [`SPELLINGS`] stand at the end, and after
-/// `create`, which defines the option beside its subcommands.
+/// The command line with `--dry-run` at each position. All [`SPELLINGS`] stand at the end, and
+/// after `create`, which defines the option beside its subcommands.
 fn dry_runs_of<'a>(words: &[&'a str]) -> Vec<Vec<&'a str>> {
     let mut lines = Vec::new();
     for position in 0..=words.len() {
