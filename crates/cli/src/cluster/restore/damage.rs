@@ -7,7 +7,7 @@ use crate::failure::{Failure, Result};
 
 /// How many payloads of the restored data do not open.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Damage(pub u64);
+pub(crate) struct Damage(u64);
 
 impl Damage {
     /// What the node that has restored `backup` has recorded, in this run or in an earlier one.
