@@ -130,7 +130,7 @@ const REMEDIES: [(&str, &str); 6] = [
     ),
     ("Read-only file system", DISK_FAILS),
     ("Input/output error", DISK_FAILS),
-    // RocksDB's errors for a thread that uses the write-ahead log just after another one has failed.
+    // RocksDB's errors for a thread that uses the write-ahead log just after another has failed.
     ("Writer has previous error", DISK_FAILS),
     ("Seen error. Skip writing buffer", DISK_FAILS),
     (

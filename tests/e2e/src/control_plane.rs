@@ -1,7 +1,7 @@
 //! A real Kubernetes control plane on loopback: etcd, kube-apiserver with RBAC and service account
 //! tokens, and the controllers for namespaces and their accounts. `node` adds a kubelet, and
-//! `workloads` everything else that runs StatefulSets, Jobs and Services. `clients` runs kubectl and
-//! Helm.
+//! `workloads` everything else that runs StatefulSets, Jobs and Services. `clients` runs kubectl
+//! and Helm.
 //!
 //! `cargo xtask setup` installs the programs. `PI_KUBERNETES_BIN` names another directory.
 
