@@ -26,7 +26,7 @@ async fn current_and_released_clients_reach_both_regions_through_either_gateway(
         cluster.store(EU_GATEWAY, "--all-regions", "first-password").await;
         watch.await_logged("regcred").await;
 
-        let dirs = [bin_dir().unwrap()].into_iter().chain(pi_test_report::release_or_skip());
+        let dirs = [bin_dir().unwrap()].into_iter().chain(pi_test_report::release());
         let builds = Vec::from_iter(dirs.map(|dir| format!("PATH={}:$PATH", dir.display())));
         for (build, path) in builds.iter().enumerate() {
             for (gateway, other) in [(US_GATEWAY, EU_GATEWAY), (EU_GATEWAY, US_GATEWAY)] {
