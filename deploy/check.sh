@@ -63,7 +63,7 @@ check_kubernetes() {
         kept=${XDG_CACHE_HOME:-$HOME/.cache}/pi-secrets/kubernetes-validate
         python=$kept/bin/python
         "$python" -c 'import kubernetes_validate, yaml' 2>/dev/null ||
-            { python3 -m venv "$kept" && timeout 180 "$python" -m pip install --quiet --no-compile kubernetes-validate PyYAML; } >/dev/null 2>&1 ||
+            { python3 -m venv "$kept" && timeout 180 "$python" -m pip install --quiet --no-compile kubernetes-validate==1.37.0 PyYAML==6.0.5; } >/dev/null 2>&1 ||
             { echo "SKIPPED $part: kubernetes-validate is not installed, and PyPI is unreachable"; return; }
     fi
     mkdir "$work/maps"

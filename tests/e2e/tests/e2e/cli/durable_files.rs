@@ -6,7 +6,7 @@ use std::process::Command;
 
 use pi_dev::bin_dir;
 use pi_e2e::command::succeed;
-use pi_e2e::{US, shared};
+use pi_e2e::{TestCluster, US, one_node};
 use pi_test_support::privileges::may_not_inspect;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -17,7 +17,7 @@ async fn commands_sync_the_directory_of_a_new_key_backup_or_configuration() {
     if let Some(reason) = may_not_inspect() {
         return pi_test_report::skip(reason);
     }
-    let cluster = shared().await.unwrap();
+    let cluster = TestCluster::start("durable", one_node).await.unwrap();
     let out = tempfile::tempdir().unwrap();
     fs::copy(cluster.dir().join("config"), out.path().join("config")).unwrap();
 

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +14,7 @@ use http::StatusCode;
 use pi_client::{CallOptions, pods};
 use pi_e2e::files::read;
 use pi_e2e::kubelet::{Fixture, events};
-use pi_e2e::{Exit, Pi, Registry, canary, request, shared, tenant};
+use pi_e2e::{Exit, PATIENCE, Pi, Registry, canary, request, shared, tenant};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -148,7 +148,9 @@ async fn renew_tokens(fixture: &Fixture) {
 
     let mut runs = 0;
     let renewals = async {
+        let deadline = Instant::now() + (TOKEN_LIFE + PATIENCE) * RENEWALS as u32;
         while runs < RENEWALS {
+            assert!(Instant::now() < deadline, "only {runs} renewals");
             cloud.issue(TOKEN_LIFE);
             let ran = cloud.run_job(&fixture.pi).await;
             assert!(ran.status.success(), "{ran:?}");

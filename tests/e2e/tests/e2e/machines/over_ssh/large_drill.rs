@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::future::join_all;
-use pi_e2e::generated::ONE_NODE;
+use pi_e2e::generated::{ONE_NODE, THREE_NODES};
 use pi_e2e::ssh::Machines;
 use pi_e2e::{Exit, assert_has, request};
 use serde_json::json;
@@ -45,13 +45,17 @@ async fn measured_drill(machines: &Machines) -> (String, u64) {
 
 #[tokio::test]
 async fn a_drill_opens_many_secrets() {
-    let Some((machines, _)) = formed(ONE_NODE).await else { return };
+    // Only a measurement needs a whole region, and repeats each drill.
+    let (sizes, nodes, runs) = match std::env::var("PI_DRILL_SECRETS") {
+        Ok(sizes) => (sizes, THREE_NODES, 3),
+        Err(_) => ("300".to_owned(), ONE_NODE, 1),
+    };
+
+    let Some((machines, _)) = formed(nodes).await else { return };
     let clients = join_all(TENANTS.map(|tenant| client_of(&machines, tenant))).await;
     let login = json!({"username": "bob", "password": "p".repeat(PASSWORD_BYTES)});
     let payload = &json!({"auths": {"r.example.com": login}}).to_string();
 
-    // Only a measurement repeats each drill.
-    let (sizes, runs) = std::env::var("PI_DRILL_SECRETS").map_or(("300".to_owned(), 1), |sizes| (sizes, 3));
     let mut stored = 1;
     for size in sizes.split(',') {
         let size: usize = size.parse().unwrap();
