@@ -109,7 +109,7 @@ async fn no_earlier_secrets_take_a_ca_back() {
 
         let before = release.get("api/v1", "secrets").await["items"].take();
         for secrets in &earlier {
-            let refusal = kube.apply(secrets).await.err().expect("earlier Secrets are refused").to_string();
+            let refusal = kube.apply(secrets).await.expect_err("earlier Secrets are refused").to_string();
             assert!(refusal.contains(OUTDATED_SECRETS), "after {step}: {refusal}");
         }
         assert!(release.get("api/v1", "secrets").await["items"] == before, "a Secret changed after {step}");
