@@ -27,7 +27,10 @@ async fn an_installation_fails_for_a_refused_pod_or_a_missing_image_but_not_for_
                  - statefulset/pi-node-1 gets no pod: exceeded quota: team\n\
                  - pod/pi-node-2-0 has not started: ImagePullBackOff not found\n\
                  Remove the cause, and run `pi cluster deploy -f cluster.toml -r us-central1`\n";
-    assert_has(&refused.err, &[error]);
+
+    // The name of the rollout's Job differs in each installation.
+    let lines = refused.err.split_inclusive('\n').filter(|line| !line.starts_with("- job/pi-rollout-"));
+    assert_has(&String::from_iter(lines), &[error]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
